@@ -45,5 +45,9 @@ record! {
         pub occurrence: u32 => "occurrence" = 1,
         /// Set by an export of profiles. The tenant that exported a record has counted it, and refuses it.
         pub exported_by: Option<Name> => "exportedBy" = None,
+        /// Set by an export of profiles. A customer's lines replace those of earlier exports, from the oldest line's time on.
+        pub exported_at: Option<Name> => "exportedAt" = None,
+        /// True to remove the record that this line has imported before.
+        pub deleted: bool => "deleted" = false,
     }
 }

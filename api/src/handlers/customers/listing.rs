@@ -62,6 +62,8 @@ struct ListedRecord<'a> {
     offer_id: Option<&'a str>,
     /// Identifies this tenant and its cluster, which refuses to import the record again.
     exported_by: &'a str,
+    /// The page's `readAt`, by which an import tells a later export from an earlier one.
+    exported_at: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     creative_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -210,15 +212,18 @@ fn line_of(catalog: &TenantCatalog, fact: Fact, number: usize) -> ListedRecord<'
 
 impl<'a> ListedProfile<'a> {
     /// Returns `None` if the profile was deleted after its id was listed.
-    fn of(found: &'a Found, exporter: &'a str) -> Option<Self> {
+    fn of(found: &'a Found, exporter: &'a str, read_at: &'a str) -> Option<Self> {
         let profile = found.profile.as_ref()?;
+        let mut history = history(&found.view.catalog, profile, exporter);
+        history.iter_mut().for_each(|record| record.exported_at = read_at);
+
         Some(ListedProfile {
             customer_id: &found.customer.0,
             visitor: profile.last_visit.is_some(),
             attributes: Values(&profile.attributes),
             segments: &profile.segments,
             rows: rows(&found.view.catalog, profile),
-            history: history(&found.view.catalog, profile, exporter),
+            history,
         })
     }
 }
@@ -262,7 +267,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             if let Some(profile) = one.profile.as_mut().filter(|_| !has_history) {
                 (profile.exposures, profile.interactions) = (Vec::new(), None);
             }
-            bytes += serde_json::to_vec(&ListedProfile::of(&one, &exporter)).map_or(0, |json| json.len());
+            bytes += serde_json::to_vec(&ListedProfile::of(&one, &exporter, &read_at)).map_or(0, |json| json.len());
             found.push(one);
         }
 
@@ -273,6 +278,6 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         }
     }
 
-    let items = found.iter().filter_map(|one| ListedProfile::of(one, &exporter)).collect();
-    Ok(json_ok(&ProfilePage { items, next_cursor, read_at }))
+    let items = found.iter().filter_map(|one| ListedProfile::of(one, &exporter, &read_at)).collect();
+    Ok(json_ok(&ProfilePage { items, next_cursor, read_at: read_at.clone() }))
 }

@@ -438,6 +438,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         Refusal::MemoryLow => Error::unavailable(refusal.to_string()),
         Refusal::ProfileTooLarge
         | Refusal::HistoryFull
+        | Refusal::ImportExpired
         | Refusal::TooManyCodes
         | Refusal::Malformed(_)
         | Refusal::MetricsFull

@@ -166,11 +166,12 @@ impl InteractionHistory {
     /// Computes the minimums and maximums of metrics again from the facts. O(facts).
     pub(super) fn restore_extremes(&mut self, now: Timestamp) {
         let counted = self.orders.iter().flat_map(|order| contribution(&order).metrics);
+        let counted = counted.chain(self.past_records.occurrences());
         self.metrics.restore_extremes(counted.filter(|(feed, at)| feed.window.still_counts(*at, now)));
     }
 
     /// Gives freed units to later orders that their caps have refused, and removes those units from `freed`.
-    fn pass_on(&mut self, freed: &mut [Vec<Unit>]) {
+    pub(super) fn pass_on(&mut self, freed: &mut [Vec<Unit>]) {
         let mut donors: Vec<_> = freed.iter_mut().filter(|units| !units.is_empty()).collect();
         if donors.is_empty() {
             return;

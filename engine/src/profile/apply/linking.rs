@@ -355,6 +355,40 @@ impl Profile {
         self.uncount_implied(&mut outcome, now);
         self.interactions.get_or_insert_default().offers.change_outcomes(|list| list[index] = outcome);
     }
+
+    /// Undoes [`Profile::replace_implied`], once the offer has no imported impression left.
+    pub(super) fn restore_implied(&mut self, offer: OfferKey, now: Timestamp) {
+        let is_replaced = |outcome: &OutcomeFact| {
+            outcome.shown.offer == offer && outcome.booked().is_some_and(|booked| !booked.is_in_profile)
+        };
+        let Some(index) = self.offer_facts().outcomes().iter().position(is_replaced) else { return };
+        if self.exposures.iter().any(|seen| seen.offer == offer && seen.is_imported()) {
+            return;
+        }
+
+        let mut outcome = self.offer_facts().outcomes()[index].clone();
+        let Some(Implied { caps, feeds, booked: Some(booked), .. }) = outcome.implied.as_mut().map(Arc::make_mut)
+        else {
+            return;
+        };
+        booked.is_in_profile = true;
+        self.insert_exposure(outcome.shown.moved_to(booked.at));
+
+        let history = self.interactions.get_or_insert_default();
+        for feed in feeds.iter().filter(|feed| feed.window.still_counts(booked.at, now)) {
+            history.metrics.feed(feed, booked.at);
+        }
+        for unit in caps.iter().filter(|unit| unit.count_on == CountEvent::Impression) {
+            if let TakeAccount::Profile { window, .. } = unit.account
+                && window.still_counts(booked.at, now)
+                && history.can_count(unit.cap, window)
+            {
+                history.count_use(unit.cap, window, booked.at);
+                booked.units.push((unit.cap, unit.account));
+            }
+        }
+        history.offers.change_outcomes(|list| list[index] = outcome);
+    }
 }
 
 fn labels<'a>(outcomes: impl Iterator<Item = &'a OutcomeFact>) -> Labels {

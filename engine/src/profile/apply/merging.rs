@@ -299,6 +299,7 @@ impl<L: StateReader> Draft<'_, L> {
         let stored: Vec<&str> = profile.attributes.iter().map(|(symbol, _)| names.name(*symbol)).collect();
         profile.inherit_write_times(&other, &stored);
         let facts = other.interactions.as_ref().map(|history| history.orders.clone()).unwrap_or_default();
+        let receipts = other.interactions.as_ref().map(|history| history.past_records.clone()).unwrap_or_default();
         profile.take_in(other, key_scope(&from))?;
         names.check_bytes(profile)?;
         let fresh = names.fresh();
@@ -314,6 +315,7 @@ impl<L: StateReader> Draft<'_, L> {
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         self.log(&id, RecordBody::Merge(from.clone()));
         self.merge_facts(&id, profile, &facts)?;
+        self.merge_receipts(profile, &receipts);
         self.follow_links(&id, profile);
 
         let hash = self.reader().share().key.digest(&merge.tenant, &from.0);

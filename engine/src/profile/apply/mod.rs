@@ -204,6 +204,12 @@ pub enum Refusal {
          metrics end, or after historySeconds; check whether several people share this customer id"
     )]
     EventsFull,
+    /// A line corrects or removes an imported record whose details have expired.
+    #[error(
+        "a line for this customer changes a record that was imported more than historySeconds ago, and can no longer \
+         be corrected or removed; leave that line out"
+    )]
+    ImportExpired,
 }
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the

@@ -312,7 +312,7 @@ impl<L: StateReader> Draft<'_, L> {
         Cost { units: units.collect(), spend: charge.spend }
     }
 
-    /// Records an imported order or refund, or corrects it.
+    /// Records an imported order or refund.
     pub(super) fn import_order(
         &mut self,
         id: &ProfileId,
@@ -322,11 +322,6 @@ impl<L: StateReader> Draft<'_, L> {
     ) -> Result<Recorded, Refusal> {
         let history = profile.interactions.get_or_insert_default();
         if history.is_erased_order(order.hash) {
-            return Ok(Recorded::default());
-        }
-
-        // The hash of a line outlasts its fact, so that an old file counts nothing again.
-        if !history.note_past(record.digest)? && history.orders.get(order.hash).is_none() {
             return Ok(Recorded::default());
         }
 

@@ -1,88 +1,138 @@
-//! Adds imported impressions, outcomes and events to a profile, each at its own time (docs/adr/0071).
+//! Adds imported records to a profile, each at its own time, and corrects or removes them (docs/adr/0071).
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::limits::PAST_RECORDS_PER_PROFILE;
+use crate::collections::SortDyn;
+use crate::keys::{CapKey, OfferKey, OutcomeKey};
+use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords};
 use crate::profile::ledger::event_log::EventFact;
-use crate::profile::ledger::facts::Source;
-use crate::profile::state::metrics::{Feed, MetricUpdates, Trigger};
-use crate::profile::state::{InteractionHistory, Profile};
+use crate::profile::ledger::facts::{Claim, Fact, Source, Unit, UnitState};
+use crate::profile::ledger::receipts::{Effects, Export, Receipt, Receipts, Stored};
+use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::time::Timestamp;
 
+/// The caches that a command computes again once, after all of its records.
+#[derive(Default)]
+struct Stale {
+    has_lost_extreme: bool,
+    /// The offers and times of the removed outcomes.
+    outcomes: Vec<(OfferKey, Timestamp)>,
+}
+
 impl<L: StateReader> Draft<'_, L> {
-    /// Counts the records wherever they are not counted yet. A command that adds nothing creates no profile.
+    /// Adds, corrects and removes records. A command that changes nothing creates no profile.
     pub(crate) fn import_past(&mut self, past: &PastRecords) -> Result<Outcome, Refusal> {
         let id = ProfileId { tenant: past.tenant.clone(), customer: past.customer.clone() };
         let mut profile = self.open_active(&id)?;
-        let now = self.now();
+        let mut stale = Stale::default();
         let mut records = 0;
-        let mut has_lost_extreme = false;
         for record in &past.records {
-            let at = record.counts_at(now);
-            if let Some(order) = record.order.as_deref() {
-                let recorded = self.import_order(&id, &mut profile, (record, order), at)?;
-                records += u32::from(recorded.is_new);
-                has_lost_extreme |= recorded.has_lost_extreme;
-                continue;
-            }
-
-            let has_entry = profile.add_entry(record, at, now)?;
-            if let PastEntry::Impression(seen) = record.entry
-                && has_entry
-            {
-                self.confirm_mentions(&id, &mut profile, seen.offer, at);
-            }
-
-            let history = profile.interactions.get_or_insert_default();
-            let updates = MetricUpdates { feeds: history.new_feeds(record, at, now)?, deleted: Vec::new() };
-            if has_entry || !updates.feeds.is_empty() {
-                profile.update_metrics(&updates, Trigger::Itself, at);
-                records += 1;
-            }
+            records += u32::from(self.import_record(&id, &mut profile, record, &mut stale)?);
         }
 
-        if has_lost_extreme {
-            profile.interactions.get_or_insert_default().restore_extremes(now);
+        let history = profile.interactions.get_or_insert_default();
+        history.restore_answers(&stale.outcomes, &past.positive_outcomes);
+        if stale.has_lost_extreme {
+            history.restore_extremes(self.now());
         }
 
         if records > 0 {
-            profile.trim_history(now, past.history_ms);
+            profile.trim_history(self.now(), past.history_ms);
             self.store_profile(id, profile);
         }
         Ok(Outcome::Imported { records })
     }
-}
 
-impl Profile {
-    /// Adds a record to the history and to the caps. Returns false for a known record, or an event that nothing counts.
-    fn add_entry(&mut self, record: &PastRecord, at: Timestamp, now: Timestamp) -> Result<bool, Refusal> {
-        let history = self.interactions.get_or_insert_default();
-        if let PastEntry::Event(body) = &record.entry {
-            let Some(event) = EventFact::new(Source::Import, at, body, &record.feeds, now) else { return Ok(false) };
-            let is_new = history.note_past(record.digest)?;
-            return if is_new { history.add_event(&event).map(|()| true) } else { Ok(false) };
+    /// Removes what the record replaces, and then counts it. Returns true if the profile has changed.
+    fn import_record(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        record: &PastRecord,
+        stale: &mut Stale,
+    ) -> Result<bool, Refusal> {
+        if record.is_deleted {
+            return self.remove_record(profile, record.digest, stale);
         }
 
-        if record.entry == PastEntry::None || !history.note_past(record.digest)? {
-            return Ok(false);
+        let at = record.counts_at(self.now());
+        let mut has_removed = false;
+        if let Some(export) = record.export {
+            if profile.receipts_mut().exports().iter().any(|(later, from)| export.precedes(*later) && *from <= at) {
+                return Ok(false);
+            }
+            has_removed = self.replace_exports(profile, export, at, stale);
         }
+
+        if profile.receipts_mut().get(record.digest).is_some_and(|known| known.content != record.content) {
+            has_removed |= self.remove_record(profile, record.digest, stale)?;
+        }
+        Ok(self.count_record(id, profile, record, stale)? || has_removed)
+    }
+
+    /// Counts a record wherever it is not counted yet, and updates its receipt. Returns true if the profile has changed.
+    fn count_record(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        record: &PastRecord,
+        stale: &mut Stale,
+    ) -> Result<bool, Refusal> {
+        let now = self.now();
+        let known = profile.receipts_mut().get(record.digest);
+        let mut receipt = known.clone().unwrap_or_else(|| record.receipt(now));
+        let at = receipt.effects.as_ref().map_or(record.counts_at(now), |effects| effects.at);
+
+        let mut is_new = false;
+        if let Some(order) = record.order.as_deref() {
+            // A receipt outlasts its order, so that an old file counts nothing again.
+            if known.is_some() && profile.order(order.hash).is_none() {
+                return Ok(false);
+            }
+
+            let recorded = self.import_order(id, profile, (record, order), at)?;
+            is_new = recorded.is_new;
+            stale.has_lost_extreme |= recorded.has_lost_extreme;
+            receipt.effects.iter_mut().for_each(|effects| effects.note_caps(record, now));
+        } else {
+            if known.is_none() {
+                is_new = self.add_entry(id, profile, record, at)?;
+            }
+            is_new |= profile.interactions.get_or_insert_default().fill_metrics(record, &mut receipt, at, now)?;
+        }
+
+        if known.map_or(is_new, |known| known != receipt) {
+            profile.receipts_mut().take(record.digest);
+            profile.receipts_mut().insert(record.digest, &receipt);
+        }
+        Ok(is_new)
+    }
+
+    /// Adds an impression or an outcome to the history and to the caps. Returns false for any other record.
+    fn add_entry(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        record: &PastRecord,
+        at: Timestamp,
+    ) -> Result<bool, Refusal> {
+        let now = self.now();
+        let history = profile.interactions.get_or_insert_default();
         for &(cap, window) in record.caps.iter().filter(|(_, window)| window.contains(at, now)) {
             if !history.can_count(cap, window) {
                 return Err(Refusal::HistoryFull);
             }
             history.count_use(cap, window, at);
         }
+
         match record.entry {
-            PastEntry::None | PastEntry::Event(_) => {}
+            PastEntry::None | PastEntry::Event(_) => return Ok(false),
             PastEntry::Impression(exposure) => {
-                let place = self.exposures.partition_point(|seen| seen.at() <= at);
-                self.expose(exposure.moved_to(at).imported());
-                self.exposures[place..].rotate_right(1);
-                self.replace_implied(exposure.offer, now);
+                profile.insert_exposure(exposure.moved_to(at).imported());
+                profile.replace_implied(exposure.offer, now);
+                self.confirm_mentions(id, profile, exposure.offer, at);
             }
             PastEntry::Outcome(mut outcome, is_positive) => {
                 outcome.at = at;
@@ -94,28 +144,228 @@ impl Profile {
         }
         Ok(true)
     }
+
+    /// Removes a record. Returns false if the profile does not have it.
+    fn remove_record(&mut self, profile: &mut Profile, digest: u64, stale: &mut Stale) -> Result<bool, Refusal> {
+        let mut is_known = false;
+        while let Some(receipt) = profile.receipts_mut().take(digest) {
+            if !self.undo(profile, digest, &receipt, stale) {
+                return Err(Refusal::ImportExpired);
+            }
+            is_known = true;
+        }
+        Ok(is_known)
+    }
+
+    /// Removes the records of earlier exports from the time `from` on. Older ones may have left the exporter's history, and stay.
+    fn replace_exports(&mut self, profile: &mut Profile, export: Export, from: Timestamp, stale: &mut Stale) -> bool {
+        if !profile.receipts_mut().extend_export(export, from) {
+            return false;
+        }
+
+        let is_replaced =
+            |effects: &Effects| effects.at >= from && effects.export.is_some_and(|own| own.precedes(export));
+        let mut replaced = Vec::new();
+        profile.receipts_mut().retain(|digest, receipt| {
+            let goes = receipt.effects.as_ref().is_some_and(is_replaced);
+            replaced.extend(goes.then(|| (digest, receipt.clone())));
+            !goes
+        });
+
+        // The searches for the stored records begin with the oldest.
+        replaced.sort_dyn_by_key(|(_, receipt)| receipt.effects.as_ref().map(|effects| effects.at));
+        for (digest, receipt) in &replaced {
+            if !self.undo(profile, *digest, receipt, stale) {
+                profile.receipts_mut().insert(*digest, receipt);
+            }
+        }
+        !replaced.is_empty()
+    }
+
+    /// Adds the receipts of a merged profile, whose counts `profile` already includes. A record that both have counts once.
+    pub(super) fn merge_receipts(&mut self, profile: &mut Profile, incoming: &Receipts) {
+        let mut stale = Stale::default();
+        for (digest, receipt) in incoming.iter() {
+            // Equal lines of two customers are different records, unless they have an identity.
+            let is_repeat = receipt.content.is_some() && profile.receipts_mut().get(digest).is_some();
+            let is_order = receipt.effects.as_ref().is_some_and(|effects| matches!(effects.stored, Stored::Order(_)));
+            if !is_repeat {
+                profile.receipts_mut().insert(digest, &receipt);
+            } else if !is_order {
+                self.undo(profile, digest, &receipt, &mut stale);
+            }
+        }
+
+        for &(export, from) in incoming.exports() {
+            profile.receipts_mut().extend_export(export, from);
+        }
+        if incoming.start().is_some() {
+            profile.interactions.get_or_insert_default().restore_extremes(self.now());
+        }
+    }
+
+    /// Takes back what a record has added. Returns false, and changes nothing, if that is no longer known.
+    fn undo(&mut self, profile: &mut Profile, digest: u64, receipt: &Receipt, stale: &mut Stale) -> bool {
+        let Some(Effects { at, stored, ref caps, ref feeds, .. }) = receipt.effects else { return false };
+        let now = self.now();
+        let history = profile.interactions.get_or_insert_default();
+        match stored {
+            Stored::Order(hash) => return self.undo_fact(history, (hash, digest), caps, stale),
+            Stored::Nowhere => {}
+            Stored::Event(fingerprint) => history.events.remove(at, fingerprint),
+            Stored::Outcome(outcome) => {
+                history.retract_outcome(&OutcomeRecord { at, ..outcome });
+                stale.outcomes.push((outcome.offer, at));
+            }
+            Stored::Impression(seen) => {
+                profile.retract_imported(seen.moved_to(at));
+                profile.restore_implied(seen.offer, now);
+            }
+        }
+
+        let history = profile.interactions.get_or_insert_default();
+        caps.iter().for_each(|cap| history.uncount_use(*cap, at));
+        for feed in feeds.iter().filter(|feed| feed.window.still_counts(at, now)) {
+            stale.has_lost_extreme |= history.metrics.retract(feed, at);
+        }
+        true
+    }
+
+    /// Removes an imported fact from its order, with its units of `caps`. Returns false if the order has expired.
+    fn undo_fact(
+        &mut self,
+        history: &mut InteractionHistory,
+        (hash, digest): (u64, u64),
+        caps: &[CapKey],
+        stale: &mut Stale,
+    ) -> bool {
+        let Some(before) = history.orders.get(hash) else { return false };
+        let is_meant = |fact: &Fact| !fact.is_live() && fact.message.variant == digest;
+        let mut after = before.clone();
+        after.facts.retain(|fact| !is_meant(fact));
+
+        let mut freed = [Vec::new()];
+        if let Some(&Fact { at, claim: Some(claim), .. }) = before.reports().find(|report| is_meant(report)) {
+            // Another report of the same outcome has shared the units, and now needs them at its own time.
+            let is_same = |other: Claim| other.subject() == claim.subject() && !other.is_withheld();
+            let heir = after.reports().find(|report| report.claim.is_some_and(is_same)).map(|report| report.at);
+            let is_own = |unit: &mut Unit| caps.contains(&unit.cap) && (heir.is_none() || unit.at == at);
+            let units: Vec<Unit> = after.units.extract_if(.., is_own).collect();
+
+            for unit in units {
+                after.units.extend(heir.map(|at| Unit { at, state: UnitState::Idle, ..unit }));
+                freed[0].extend((unit.state == UnitState::Taken).then_some(unit));
+            }
+            if heir.is_none() {
+                history.pass_on(&mut freed);
+            }
+            stale.outcomes.push((claim.shown.offer, at));
+        }
+        freed[0].iter().for_each(|unit| history.uncount_use(unit.cap, unit.at));
+
+        let (_, has_lost_extreme) = self.book(history, vec![Change { before: vec![before], after, spend: Vec::new() }]);
+        stale.has_lost_extreme |= has_lost_extreme;
+        true
+    }
+}
+
+impl PastRecord {
+    /// Returns the receipt of a new record, before any metric has counted it.
+    fn receipt(&self, now: Timestamp) -> Receipt {
+        let stored = match self.entry {
+            PastEntry::None => self.order.as_ref().map_or(Stored::Nowhere, |order| Stored::Order(order.hash)),
+            PastEntry::Event(_) => Stored::Nowhere,
+            PastEntry::Impression(seen) => Stored::Impression(seen.moved_to(Timestamp(0))),
+            PastEntry::Outcome(outcome, _) => Stored::Outcome(OutcomeRecord { at: Timestamp(0), ..outcome }),
+        };
+
+        let at = self.counts_at(now);
+        let mut effects =
+            Effects { imported_at: now, at, export: self.export, stored, caps: Vec::new(), feeds: Vec::new() };
+        effects.note_caps(self, now);
+        Receipt { content: self.content, settled: Vec::new(), effects: Some(effects) }
+    }
+}
+
+impl Effects {
+    /// Adds the caps whose window holds the record.
+    fn note_caps(&mut self, record: &PastRecord, now: Timestamp) {
+        for (cap, window) in &record.caps {
+            if window.contains(self.at, now) && !self.caps.contains(cap) {
+                self.caps.push(*cap);
+            }
+        }
+    }
+}
+
+impl Profile {
+    fn receipts_mut(&mut self) -> &mut Receipts {
+        &mut self.interactions.get_or_insert_default().past_records
+    }
 }
 
 impl InteractionHistory {
-    /// Returns the updates of the metrics that have not counted a record yet, such as new ones, and remembers that they do now.
-    fn new_feeds(&mut self, record: &PastRecord, at: Timestamp, now: Timestamp) -> Result<Vec<Feed>, Refusal> {
-        let mut feeds = Vec::new();
-        for feed in record.feeds.iter().filter(|feed| feed.window.contains(at, now)) {
-            let metric = [feed.metric.0, feed.generation].map(u32::to_le_bytes);
-            if self.note_past(xxh3_64_with_seed(metric.as_flattened(), record.digest))? {
-                feeds.push(feed.clone());
-            }
+    /// Counts a record in the metrics that lack it, and stores what they read of an event. Returns false if none lacks it.
+    fn fill_metrics(
+        &mut self,
+        record: &PastRecord,
+        receipt: &mut Receipt,
+        at: Timestamp,
+        now: Timestamp,
+    ) -> Result<bool, Refusal> {
+        let feeds =
+            Vec::from_iter(record.feeds.iter().filter(|feed| feed.window.contains(at, now) && !receipt.has_fed(feed)));
+        if feeds.is_empty() {
+            return Ok(false);
         }
-        Ok(feeds)
+
+        let Some(effects) = &mut receipt.effects else {
+            feeds.iter().for_each(|feed| self.metrics.feed(feed, at));
+            receipt.settled.extend(feeds.iter().map(|feed| (feed.metric, feed.generation)));
+            return Ok(true);
+        };
+        feeds.iter().for_each(|feed| self.metrics.feed_order(feed, at));
+        effects.feeds.extend(feeds.into_iter().cloned());
+
+        if let PastEntry::Event(body) = &record.entry
+            && let Some(event) = EventFact::new(Source::Import, at, body, &record.feeds, now)
+        {
+            if let Stored::Event(earlier) = effects.stored {
+                self.events.remove(at, earlier);
+            }
+            self.add_event(&event)?;
+            effects.stored = Stored::Event(event.fingerprint());
+        }
+        Ok(true)
     }
 
-    /// Remembers the hash of an imported record. Returns false if the hash was known.
-    pub(super) fn note_past(&mut self, hash: u64) -> Result<bool, Refusal> {
-        let Err(place) = self.past_records.binary_search(&hash) else { return Ok(false) };
-        if self.past_records.len() >= PAST_RECORDS_PER_PROFILE {
-            return Err(Refusal::HistoryFull);
+    /// Finds the last positive outcome of each offer again, if it may have been one of the `removed`.
+    fn restore_answers(&mut self, removed: &[(OfferKey, Timestamp)], positive: &[OutcomeKey]) {
+        let lost: Vec<_> = self.answered.extract_if(.., |answer| removed.contains(answer)).collect();
+        for (offer, _) in lost {
+            let mut counted =
+                self.outcomes.iter().filter(|known| known.offer == offer && !known.repeat && !known.withheld);
+            if let Some(&OutcomeRecord { at, .. }) = counted.rfind(|known| positive.contains(&known.outcome)) {
+                self.note_positive(offer, at);
+            }
         }
-        self.past_records.insert(place, hash);
-        Ok(true)
+    }
+
+    /// Reduces the receipts that are at least `age_ms` old to their hashes. Their counts stay. O(1) if there are none.
+    pub(crate) fn trim_receipts(&mut self, now: Timestamp, age_ms: i64) {
+        let is_old = |imported_at| now.since_ms(imported_at) >= age_ms;
+        if !self.past_records.start().is_some_and(is_old) {
+            return;
+        }
+
+        self.past_records.retain(|_, receipt| {
+            if let Some(Effects { at, feeds, .. }) = receipt.effects.take_if(|effects| is_old(effects.imported_at)) {
+                for feed in feeds.iter().filter(|feed| feed.window.still_counts(at, now)) {
+                    self.metrics.settle(feed, at);
+                    receipt.settled.push((feed.metric, feed.generation));
+                }
+            }
+            true
+        });
     }
 }

@@ -16,6 +16,7 @@ use crate::profile::command::measuring::{EventKind, MetricEvent, feeds_of, metri
 use crate::profile::command::planning::counted_event;
 use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::{Claim, Order, OrderReport};
+use crate::profile::ledger::receipts::Export;
 use crate::profile::records::{Dimensions, Uncounted};
 use crate::profile::state::metrics::{Feed, Trigger};
 use crate::profile::state::view::Instant;
@@ -28,6 +29,12 @@ use crate::value::Members;
 pub struct PastRequest<'a> {
     /// The hash by which a repeated import of the record is recognized.
     pub digest: u64,
+    /// A hash of the fields that a correction can change; `None` if the record has no identity besides them.
+    pub content: Option<u32>,
+    /// The export that wrote the line.
+    pub export: Option<Export>,
+    /// True if the line removes its record.
+    pub is_deleted: bool,
     /// The time of the record, or the start of `day` in the tenant's time zone.
     pub at: Timestamp,
     /// The date of a record that has no time of day.
@@ -63,9 +70,19 @@ pub struct PastRecords {
     pub records: Vec<PastRecord>,
     /// The age in milliseconds at which the tenant's impressions and outcomes are dropped.
     pub history_ms: i64,
+    /// The outcome types that end an offer's fatigue.
+    pub(crate) positive_outcomes: Vec<OutcomeKey>,
 }
 
 impl PastRecords {
+    /// Returns a command with its first record.
+    pub fn new(catalog: &TenantCatalog, tenant: TenantId, customer: CustomerId, record: PastRecord) -> Self {
+        let history_ms = catalog.quotas().history_ms();
+        let positive = catalog.outcomes().iter().filter(|(_, outcome)| outcome.sentiment == Sentiment::Positive);
+        let positive_outcomes = positive.map(|(_, outcome)| outcome.key).collect();
+        PastRecords { tenant, customer, records: vec![record], history_ms, positive_outcomes }
+    }
+
     /// Returns true if the command is small enough to take another record. O(records).
     pub fn has_room(&self) -> bool {
         self.records.iter().map(|record| 1 + record.caps.len() + record.feeds.len()).sum::<usize>()
@@ -81,6 +98,9 @@ pub struct PastRecord {
     /// The date of a record that has no time of day. Such a record counts at noon in the customer's time zone.
     pub(crate) day: Option<Day>,
     pub(crate) digest: u64,
+    pub(crate) content: Option<u32>,
+    pub(crate) export: Option<Export>,
+    pub(crate) is_deleted: bool,
     pub(crate) entry: PastEntry,
     /// The profile caps that count the record if it is in their window.
     pub(crate) caps: Vec<(CapKey, Window)>,
@@ -108,6 +128,9 @@ impl PastRecord {
     pub fn plan(catalog: &TenantCatalog, request: PastRequest<'_>, now: &Instant) -> Self {
         let PastRequest {
             digest,
+            content,
+            export,
+            is_deleted,
             at,
             day,
             kind,
@@ -171,7 +194,7 @@ impl PastRecord {
         let latest = at.plus_ms(if day.is_some() { 2 * DAY_MS } else { 0 }).min(now.now);
         caps.retain(|(_, window)| may_contain(*window, latest, now.now));
         feeds.retain(|feed| may_contain(feed.window, latest, now.now));
-        PastRecord { digest, at, day, entry, caps, feeds, order, claim }
+        PastRecord { digest, content, export, is_deleted, at, day, entry, caps, feeds, order, claim }
     }
 
     /// Returns the time at which the record counts. It is never after `now`.

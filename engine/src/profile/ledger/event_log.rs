@@ -1,6 +1,6 @@
 //! The events of a profile that report no order, for as long as a metric counts them.
 //!
-//! No later fact changes such an event, so the log only grows at its end. A command shares the chunks, and copies at
+//! Only a correction changes such an event, so the log grows at its end. A command shares the chunks, and copies at
 //! most the last one.
 
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec;
 use crate::keys::{ChannelKey, OfferKey};
@@ -90,6 +91,11 @@ impl EventFact {
 
         let longest = feeds.iter().filter(|feed| feed.window.contains(at, now)).map(lasts_ms).max()?;
         Some(EventFact { source, at, lasts_ms: (longest < i64::MAX).then_some(longest), body: body.clone() })
+    }
+
+    /// Returns a hash that tells the event from others of the same time.
+    pub(crate) fn fingerprint(&self) -> u32 {
+        xxh3_64(&codec::encode(&(self.source, &self.body))) as u32
     }
 
     fn until(&self) -> Timestamp {
@@ -196,6 +202,20 @@ impl EventLog {
     fn extend(&mut self, more: impl IntoIterator<Item = Chunk>) {
         let mut list = self.chunks().to_vec();
         more.into_iter().for_each(|chunk| chunk.append_to(&mut list));
+        *self = EventLog::new(list);
+    }
+
+    /// Removes one event with this time and fingerprint, if the log still has it. O(events).
+    pub(crate) fn remove(&mut self, at: Timestamp, fingerprint: u32) {
+        let is_meant = |event: EventFact| event.at == at && event.fingerprint() == fingerprint;
+        let mut candidates = self.chunks().iter().enumerate().filter(|(_, chunk)| chunk.summary.start <= at);
+        let found = candidates.find_map(|(index, chunk)| Some((index, chunk.events().position(is_meant)?)));
+        let Some((index, place)) = found else { return };
+
+        let mut list = self.chunks()[..index].to_vec();
+        let others = self.chunks()[index].events().enumerate().filter(|(other, _)| *other != place);
+        others.for_each(|(_, event)| Chunk::of(&event).append_to(&mut list));
+        list.extend_from_slice(&self.chunks()[index + 1..]);
         *self = EventLog::new(list);
     }
 

@@ -147,18 +147,19 @@ impl FactSet {
         self.packed().iter().filter(is_waiting).filter_map(Packed::unpack)
     }
 
-    /// Inserts or replaces the facts of some orders. O(orders), without copying the facts of other orders.
+    /// Inserts or replaces orders, and removes empty ones. O(orders), without copying the facts of other orders.
     pub(crate) fn put<'a>(&mut self, changed: impl IntoIterator<Item = &'a OrderFacts>) {
-        let mut changed = changed.into_iter().map(Packed::new).peekable();
+        let mut changed = changed.into_iter().peekable();
         if changed.peek().is_none() {
             return;
         }
 
         let mut orders = self.orders.take().map(Arc::unwrap_or_clone).unwrap_or_default();
         for order in changed {
+            let packed = (!order.facts.is_empty() || !order.candidates.is_empty()).then(|| Packed::new(order));
             match orders.binary_search_by_key(&order.hash, |known| known.hash) {
-                Ok(place) => orders[place] = order,
-                Err(place) => orders.insert(place, order),
+                Ok(place) => _ = orders.splice(place..=place, packed),
+                Err(place) => _ = orders.splice(place..place, packed),
             }
         }
         *self = FactSet::new(orders);

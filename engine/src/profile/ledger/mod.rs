@@ -12,3 +12,4 @@ pub mod event_log;
 pub mod fact_set;
 pub mod facts;
 pub mod offer_facts;
+pub mod receipts;

@@ -9,7 +9,7 @@ use crate::collections::SortDyn;
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{
     CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
-    MANDATORY_PER_PROFILE, PAST_RECORDS_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
+    MANDATORY_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
 };
 use crate::profile::apply::Refusal;
 use crate::profile::command::Counted;
@@ -19,7 +19,7 @@ use crate::time::Timestamp;
 
 impl Profile {
     /// Merges `other` into this profile. Expired data must already be removed from `other`. The idempotency keys of
-    /// `other` are XORed with `scope`. The caller adds the facts of orders. O(size of both · log).
+    /// `other` are XORed with `scope`. The caller adds the orders and receipts. O(size of both · log).
     ///
     /// # Errors
     /// The combined profile exceeds a limit. The caller must then discard `self`.
@@ -89,9 +89,6 @@ impl InteractionHistory {
             (known, more) => known.into_iter().chain(more).max_by_key(|(day, _)| day.from),
         };
         other.answered.into_iter().for_each(|(offer, at)| self.note_positive(offer, at));
-        self.past_records.append(&mut other.past_records);
-        self.past_records.sort_unstable();
-        self.past_records.dedup();
         let mut withheld = BTreeSet::new();
         self.ghosts = in_order(self.ghosts.drain(..).chain(other.ghosts), |(_, at)| *at);
         self.ghosts.retain(|(ghost, _)| withheld.insert(ghost.offer));
@@ -122,7 +119,6 @@ impl InteractionHistory {
             && self.rolling_times() + held <= ROLLING_TIMES_PER_PROFILE
             && self.policy_holds.len() <= INTERACTIONS_PER_PROFILE
             && self.code_holds.len() <= CODE_HOLDS_PER_PROFILE
-            && self.past_records.len() <= PAST_RECORDS_PER_PROFILE
             && self.experiments.is_within_limits()
             && self.keyed.len() <= INTERACTIONS_PER_PROFILE
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE

@@ -77,6 +77,29 @@ impl Profile {
         self.push_exposure(exposure);
     }
 
+    /// Like [`Profile::expose`], for an impression that may be older than others.
+    pub(crate) fn insert_exposure(&mut self, exposure: Exposure) {
+        let place = self.exposures.partition_point(|seen| seen.at() <= exposure.at());
+        self.expose(exposure);
+        self.exposures[place..].rotate_right(1);
+    }
+
+    /// Removes one imported impression, also from the totals of old ones.
+    pub(crate) fn retract_imported(&mut self, gone: Exposure) {
+        // A later impression may have moved it to another category.
+        let sought = gone.imported().in_category(None);
+        if let Some(place) = self.exposures.iter().position(|seen| seen.in_category(None) == sought) {
+            self.exposures = [&self.exposures[..place], &self.exposures[place + 1..]].concat().into();
+            return;
+        }
+
+        let totals = totals_of(&gone);
+        self.interactions.get_or_insert_default().older.retain_mut(|(counted, count)| {
+            *count = count.saturating_sub(totals.contains(&Some(*counted)).into());
+            *count > 0
+        });
+    }
+
     /// Appends an impression, and leaves the earlier ones unchanged. O(impressions).
     pub fn push_exposure(&mut self, exposure: Exposure) {
         let mut list = std::mem::take(&mut self.exposures).into_vec();
@@ -115,12 +138,13 @@ impl Profile {
                 && self.exposures.is_empty())
     }
 
-    /// Returns the time of the oldest impression, outcome or event that the profile stores individually.
+    /// Returns the time of the oldest impression, outcome, event or import that the profile stores individually.
     pub fn history_start(&self) -> Option<Timestamp> {
         let impression = self.exposures.first().map(Exposure::at);
         let outcome = self.outcomes().first().map(|outcome| outcome.at);
         let event = self.interactions.as_ref().and_then(|history| history.events.start());
-        [impression, outcome, event].into_iter().flatten().min()
+        let import = self.interactions.as_ref().and_then(|history| history.past_records.start());
+        [impression, outcome, event, import].into_iter().flatten().min()
     }
 
     /// Drops outcomes and events that are at least `age_ms` old, and replaces impressions of that age with totals.
@@ -128,6 +152,7 @@ impl Profile {
         if let Some(interactions) = &mut self.interactions {
             interactions.outcomes.retain(|outcome| now.since_ms(outcome.at) < age_ms);
             interactions.events.trim(now, age_ms);
+            interactions.trim_receipts(now, age_ms);
         }
         let old = self.exposures.partition_point(|seen| now.since_ms(seen.at()) >= age_ms);
         if old == 0 {
@@ -185,15 +210,7 @@ impl InteractionHistory {
     /// Adds `times` impressions to the totals of old impressions, which are all dated at the latest one's time.
     pub(crate) fn fold(&mut self, seen: &Exposure, times: u32) {
         self.older_until = self.older_until.max(seen.at());
-        let counted = [
-            Some(Counted::All),
-            Some(Counted::Offer(seen.offer)),
-            Some(Counted::Creative(seen.creative)),
-            seen.category().map(Counted::Category),
-            Some(Counted::Channel(seen.channel)),
-            Some(Counted::Placement(seen.placement())),
-        ];
-        for counted in counted.into_iter().flatten() {
+        for counted in totals_of(seen).into_iter().flatten() {
             match self.older.binary_search_by_key(&counted, |(what, _)| *what) {
                 Ok(index) => self.older[index].1 = self.older[index].1.saturating_add(times),
                 Err(index) => {
@@ -274,4 +291,16 @@ impl InteractionHistory {
         self.metrics.shrink_to_fit();
         self.experiments.shrink_to_fit();
     }
+}
+
+/// Returns the totals of old impressions that count `seen`.
+fn totals_of(seen: &Exposure) -> [Option<Counted>; 6] {
+    [
+        Some(Counted::All),
+        Some(Counted::Offer(seen.offer)),
+        Some(Counted::Creative(seen.creative)),
+        seen.category().map(Counted::Category),
+        Some(Counted::Channel(seen.channel)),
+        Some(Counted::Placement(seen.placement())),
+    ]
 }

@@ -38,6 +38,7 @@ use crate::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
 use crate::profile::ledger::event_log::EventLog;
 use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::offer_facts::OfferFacts;
+use crate::profile::ledger::receipts::Receipts;
 use crate::profile::state::by_cap::{ByCap, OfCap};
 use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::keyed::KeyedCalls;
@@ -224,9 +225,8 @@ pub struct InteractionHistory {
     pub codes: Vec<PersonalCode>,
     /// The holds of the customer's carts on promotion codes.
     pub code_holds: Vec<CodeHold>,
-    /// The hashes of the records that were imported from another system's history, sorted. A record has another
-    /// hash for each metric that has counted it.
-    pub past_records: Vec<u64>,
+    /// The receipts of the records that were imported from another system's history.
+    pub past_records: Receipts,
     /// The last writes of single attributes, sorted by name. Empty until the profile's first dated write.
     pub write_times: Vec<WriteTime>,
     /// The earliest expiry time in this history, as of the last command.

@@ -9,9 +9,9 @@ use crate::limits::{
     ATTRIBUTES_PER_PROFILE, CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, ERASED_ORDERS_PER_PROFILE,
     EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE, FACT_BYTES_PER_PROFILE, INTERACTIONS_PER_PROFILE,
     KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGED_IDS_MAX, METRIC_BYTES_PER_PROFILE, METRIC_RESERVE_BYTES,
-    MODELS_MAX, OLDER_PER_PROFILE, OUTCOME_FACT_BYTES, OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE,
-    PROPOSITIONS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE,
-    SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
+    MODELS_MAX, OLDER_PER_PROFILE, OUTCOME_FACT_BYTES, OUTCOMES_PER_EXPERIMENT, PROPOSITIONS_PER_PROFILE,
+    REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE,
+    VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::Counted;
 use crate::profile::command::decision::Ghost;
@@ -51,7 +51,6 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + (EXPERIMENTS_PER_PROFILE + 1) * (size_of::<BucketingId>() + ID_BYTES)
     + CODES_PER_PROFILE * size_of::<PersonalCode>()
     + CODE_HOLDS_PER_PROFILE * size_of::<CodeHold>()
-    + PAST_RECORDS_PER_PROFILE * size_of::<u64>()
     + WRITE_TIMES_PER_PROFILE * size_of::<WriteTime>()
     + KEYED_BYTES_PER_PROFILE as usize
     + FACT_BYTES_PER_PROFILE as usize
@@ -117,7 +116,7 @@ impl InteractionHistory {
             + size_of_val(self.crowds.as_slice())
             + size_of_val(self.codes.as_slice())
             + size_of_val(self.code_holds.as_slice())
-            + size_of_val(self.past_records.as_slice())
+            + self.past_records.weight()
             + size_of_val(self.write_times.as_slice())
             + size_of_val(self.older.as_slice())
             + size_of_val(self.outcomes.as_slice())

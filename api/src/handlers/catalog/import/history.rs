@@ -15,10 +15,11 @@ use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::profile::command::measuring::{EventKind, NUMBER_MAX, micros};
 use proffer_engine::profile::command::past::{PastRecord, PastRecords, PastRequest};
 use proffer_engine::profile::ledger::facts::{OrderReport, RefundId};
+use proffer_engine::profile::ledger::receipts::Export;
 use proffer_engine::profile::state::view::Instant;
 use proffer_engine::time::{DAY_MS, Day, Timestamp};
 use proffer_engine::value::{Members, Value};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::writing::part_written;
@@ -116,6 +117,34 @@ impl<K: TableKey> Known<K> {
     }
 }
 
+/// The parts of a line that must agree with all other lines about the same record.
+#[derive(Clone, Copy)]
+struct Statement {
+    line: usize,
+    value: Option<Amount>,
+    is_deleted: bool,
+    /// A hash of the other fields; `None` for an order, which can have a line for each item.
+    content: Option<u64>,
+}
+
+impl Statement {
+    fn check_against(self, first: Statement, faults: &mut Faults) {
+        let (id, remedy) = match self.content {
+            Some(_) => ("id", "give each record its own id"),
+            None => ("orderId", "write one line for each order, with its total, and give each refund its own refundId"),
+        };
+        let fault = |remedy| format!("differs from line {}, which has the same {id}; {remedy}", first.line);
+
+        if self.is_deleted != first.is_deleted {
+            faults.add_at("deleted", fault("remove one of the two lines"));
+        } else if self.value != first.value {
+            faults.add_at("value", fault(remedy));
+        } else if self.content != first.content {
+            faults.add_at("id", format!("is on a line that {}", fault(remedy)));
+        }
+    }
+}
+
 /// Plans records under one catalog, at one time.
 struct Planner<'a> {
     tenant: &'a TenantId,
@@ -128,8 +157,8 @@ struct Planner<'a> {
     dry_run: bool,
     offers: Known<OfferKey>,
     channels: Known<ChannelKey>,
-    /// The first line number and the value of each order, refund and record with an id, by the hash of its customer and its identity.
-    orders: HashMap<u64, (usize, Option<Amount>)>,
+    /// The first line of each order, refund and record with an id, by the hash of its customer and its identity.
+    first_lines: HashMap<u64, Statement>,
     planned: Planned,
 }
 
@@ -146,7 +175,7 @@ impl<'a> Planner<'a> {
             dry_run,
             offers: Known(HashMap::new()),
             channels: Known(HashMap::new()),
-            orders: HashMap::new(),
+            first_lines: HashMap::new(),
             planned: Planned { commands: Vec::new(), under: None, skipped: 0, warnings: BTreeSet::new() },
         }
     }
@@ -159,11 +188,7 @@ impl<'a> Planner<'a> {
     fn push(&mut self, customer: CustomerId, record: PastRecord) {
         match self.planned.commands.last_mut().filter(|last| last.customer == customer && last.has_room()) {
             Some(last) => last.records.push(record),
-            None => {
-                let tenant = self.tenant.clone();
-                let history_ms = self.catalog.quotas().history_ms();
-                self.planned.commands.push(PastRecords { tenant, customer, records: vec![record], history_ms });
-            }
+            None => self.planned.commands.push(PastRecords::new(self.catalog, self.tenant.clone(), customer, record)),
         }
     }
 
@@ -217,12 +242,14 @@ impl<'a> Planner<'a> {
             );
         }
 
+        let export = self.export(&line, faults);
         let (at, day) = at?;
         let kind = kind?;
         let offer = offer.or(owner);
         let channel = channel.or(implied);
         if let EventKind::Event(event_type) = kind
             && order.is_none()
+            && !line.deleted
             && let Some(warning) = warnings::of_event(catalog, event_type)
         {
             self.planned.warnings.insert(format!("{warning}; until then, its lines are skipped"));
@@ -230,34 +257,32 @@ impl<'a> Planner<'a> {
             return None;
         }
 
-        // An outcome or event with an id becomes a fact of its own, so that a later file can correct it.
-        let is_correctable = line.id.is_some() && !matches!(kind, EventKind::Outcome("impression"));
-        let own = is_correctable.then(|| OrderReport { id: String::new(), refund: None, is_mention: false });
+        // An outcome or event with an id becomes a fact of its own, so that an export keeps its identity.
+        let is_fact = line.id.is_some() && !matches!(kind, EventKind::Outcome("impression"));
+        let own = is_fact.then(|| OrderReport { id: String::new(), refund: None, is_mention: false });
         let order = order.or(own);
-        if self.dry_run && order.is_none() {
+        let id = line.order_id.as_ref().or(line.id.as_ref());
+        if self.dry_run && id.is_none() {
             return Some(());
         }
-        // The hash has keys, because a line can name an offer by id or by name. It lacks the customer, whose id changes in a merge.
-        let id = line.order_id.as_ref().or(line.id.as_ref());
+
+        // The hashes have keys, because a line can name an offer by id or by name. They lack the customer, whose id changes in a merge.
         let subject = (id, line.order_id.is_some(), &line.outcome, &line.event_type, offer);
-        let content = (at, creative, channel, placement, line.value, &line.properties, line.occurrence);
-        let mut digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some(content))));
+        let amount = (line.value, line.currency, line.converted_value);
+        let content =
+            xxh3_64(&codec::encode(&(at, day, creative, channel, placement, amount, &line.properties, line.withheld)));
+        let mut digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some((content, line.occurrence)))));
         if let Some(order) = &order {
             // An export numbers the reports of an order. In other files, an id may be that of an item.
             let exported_id = line.exported_by.as_ref().and(line.id.as_ref()).filter(|_| line.order_id.is_some());
             digest = xxh3_64(&codec::encode(&(digest, &order.refund, exported_id)));
+        }
 
-            let key = xxh3_64_with_seed(line.customer_id.0.as_bytes(), digest);
-            let (first, known) = *self.orders.entry(key).or_insert((number, value));
-            if known != value {
-                let fault = match line.order_id {
-                    Some(_) => {
-                        "orderId; write one line for each order, with its total, and give each refund its own refundId"
-                    }
-                    None => "id; give each record its own id",
-                };
-                faults.add_at("value", format!("differs from line {first}, which has the same {fault}"));
-            }
+        if id.is_some() {
+            let content = line.order_id.is_none().then_some(content);
+            let own = Statement { line: number, value, is_deleted: line.deleted, content };
+            let key = xxh3_64(&codec::encode(&(&*line.customer_id.0, digest, export)));
+            own.check_against(*self.first_lines.entry(key).or_insert(own), faults);
         }
         if self.dry_run {
             return Some(());
@@ -267,6 +292,9 @@ impl<'a> Planner<'a> {
         let withheld = line.withheld;
         let request = PastRequest {
             digest,
+            content: id.map(|_| content as u32),
+            export,
+            is_deleted: line.deleted,
             at,
             day,
             order,
@@ -282,6 +310,18 @@ impl<'a> Planner<'a> {
         let record = PastRecord::plan(catalog, request, &self.now);
         self.push(CustomerId(line.customer_id.0), record);
         Some(())
+    }
+
+    /// Returns the export that wrote the line.
+    fn export(&self, line: &PastLine, faults: &mut Faults) -> Option<Export> {
+        let (exporter, time) = line.exported_by.as_ref().zip(line.exported_at.as_ref())?;
+        let Some(date) = IsoDate::parse(&time.0) else {
+            faults.add_at("exportedAt", "must be the ISO 8601 time that the export has written");
+            return None;
+        };
+
+        let source = xxh3_64(&codec::encode(&(exporter, &*line.customer_id.0))) as u32;
+        Some(Export { source, at: self.calendar.start_of(date) })
     }
 
     /// Returns the line's time in the tenant's time zone, and its date if it has no time of day.

@@ -1,0 +1,202 @@
+//! The receipts of imported records. A receipt recognizes a repeated line, and says how to undo what the line has added.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+
+use crate::codec;
+use crate::keys::{CapKey, MetricKey};
+use crate::profile::state::metrics::Feed;
+use crate::profile::state::{Exposure, OutcomeRecord};
+use crate::time::Timestamp;
+
+/// One reading of a profile by an export of another tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Export {
+    /// A hash of that tenant and of the customer's id there.
+    pub source: u32,
+    /// The time of the reading.
+    pub at: Timestamp,
+}
+
+/// What a profile knows about one imported record.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct Receipt {
+    /// A hash of the fields that a correction can change; `None` for a line that has no identity besides those fields.
+    pub(crate) content: Option<u32>,
+    /// The metrics that count the record and cannot take it back, each with its generation.
+    pub(crate) settled: Vec<(MetricKey, u32)>,
+    /// `None` once the import is older than the tenant's history.
+    pub(crate) effects: Option<Effects>,
+}
+
+/// The changes that an imported record has made to its profile.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct Effects {
+    pub(crate) imported_at: Timestamp,
+    /// The time at which the record counts.
+    pub(crate) at: Timestamp,
+    pub(crate) export: Option<Export>,
+    pub(crate) stored: Stored,
+    /// The profile caps that count the record.
+    pub(crate) caps: Vec<CapKey>,
+    /// The metrics that count the record, unless the facts of an order have them.
+    pub(crate) feeds: Vec<Feed>,
+}
+
+/// The place where a profile stores an imported record.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(crate) enum Stored {
+    Nowhere,
+    /// An impression, without its time.
+    Impression(Exposure),
+    /// An outcome, without its time.
+    Outcome(OutcomeRecord),
+    /// The event with this fingerprint.
+    Event(u32),
+    /// A fact of the order with this hash.
+    Order(u64),
+}
+
+/// The receipts of a profile, by the digests of their records. A clone is O(1).
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Receipts(Option<Arc<Table>>);
+
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+struct Table {
+    /// The digest of each receipt and its range in `bytes`, sorted. After a merge, a digest can occur twice.
+    index: Vec<(u64, Range<u32>)>,
+    bytes: Vec<u8>,
+    /// No receipt with effects was imported before this time.
+    start: Option<Timestamp>,
+    /// The imported exports, each with the time of its oldest line.
+    exports: Vec<(Export, Timestamp)>,
+}
+
+impl Export {
+    /// Returns true if `later` is a later reading of the same profile.
+    pub(crate) fn precedes(self, later: Export) -> bool {
+        self.source == later.source && self.at < later.at
+    }
+}
+
+impl Receipt {
+    /// Returns true if the metric of `feed` has counted the record.
+    pub(crate) fn has_fed(&self, feed: &Feed) -> bool {
+        let metric = (feed.metric, feed.generation);
+        let mut open = self.effects.iter().flat_map(|effects| &effects.feeds);
+        self.settled.contains(&metric) || open.any(|known| (known.metric, known.generation) == metric)
+    }
+}
+
+impl Table {
+    fn place_of(&self, digest: u64) -> Option<usize> {
+        let place = self.index.partition_point(|(known, _)| *known < digest);
+        (self.index.get(place)?.0 == digest).then_some(place)
+    }
+
+    fn read(&self, range: &Range<u32>) -> Option<Receipt> {
+        codec::decode_next(&mut self.bytes.get(range.start as usize..range.end as usize)?)
+    }
+}
+
+impl Receipts {
+    fn table_mut(&mut self) -> &mut Table {
+        Arc::make_mut(self.0.get_or_insert_default())
+    }
+
+    /// Returns the first receipt with this digest. O(log receipts).
+    pub(crate) fn get(&self, digest: u64) -> Option<Receipt> {
+        let table = self.0.as_ref()?;
+        table.read(&table.index[table.place_of(digest)?].1)
+    }
+
+    /// Returns the receipts, in the order of their digests.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Receipt)> {
+        self.0
+            .iter()
+            .flat_map(|table| table.index.iter().filter_map(|(digest, range)| Some((*digest, table.read(range)?))))
+    }
+
+    /// Returns the occurrences that metrics can still take back, each with its time.
+    pub(crate) fn occurrences(&self) -> impl Iterator<Item = (Feed, Timestamp)> {
+        let effects = self.iter().filter_map(|(_, receipt)| receipt.effects);
+        effects.flat_map(|Effects { feeds, at, .. }| feeds.into_iter().map(move |feed| (feed, at)))
+    }
+
+    /// Adds a receipt, before any others with this digest.
+    pub(crate) fn insert(&mut self, digest: u64, receipt: &Receipt) {
+        let table = self.table_mut();
+        let offset = table.bytes.len() as u32;
+        table.bytes.extend_from_slice(&codec::encode(receipt));
+
+        let place = table.index.partition_point(|(known, _)| *known < digest);
+        table.index.insert(place, (digest, offset..table.bytes.len() as u32));
+        table.start = receipt.effects.iter().map(|effects| effects.imported_at).chain(table.start).min();
+    }
+
+    /// Removes the first receipt with this digest, and returns it. O(receipts).
+    pub(crate) fn take(&mut self, digest: u64) -> Option<Receipt> {
+        let receipt = self.get(digest)?;
+        let table = self.table_mut();
+        let (_, gone) = table.index.remove(table.place_of(digest)?);
+        table.bytes.drain(gone.start as usize..gone.end as usize);
+
+        let length = gone.end - gone.start;
+        for (_, range) in table.index.iter_mut().filter(|(_, range)| range.start >= gone.end) {
+            *range = range.start - length..range.end - length;
+        }
+        Some(receipt)
+    }
+
+    /// Lets `keep` change each receipt, and removes those for which it returns false. O(receipts).
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(u64, &mut Receipt) -> bool) {
+        let old = std::mem::take(self);
+        self.table_mut().exports = old.exports().to_vec();
+
+        for (digest, mut receipt) in old.iter() {
+            if keep(digest, &mut receipt) {
+                self.insert(digest, &receipt);
+            }
+        }
+    }
+
+    /// Returns a time before which no record was imported that can still be undone. O(1).
+    pub(crate) fn start(&self) -> Option<Timestamp> {
+        self.0.as_ref()?.start
+    }
+
+    /// Returns the imported exports, each with the time of its oldest line.
+    pub(crate) fn exports(&self) -> &[(Export, Timestamp)] {
+        self.0.as_ref().map_or(&[], |table| &table.exports)
+    }
+
+    /// Notes that an export has a line of the time `at`. Returns true if an earlier export may still have lines from then on.
+    pub(crate) fn extend_export(&mut self, export: Export, at: Timestamp) -> bool {
+        if self.exports().iter().any(|(known, from)| *known == export && *from <= at) {
+            return false;
+        }
+
+        let exports = &mut self.table_mut().exports;
+        let has_earlier = exports.iter().any(|(known, _)| known.precedes(export));
+        exports.retain(|(known, from)| *known != export && (!known.precedes(export) || *from < at));
+        exports.push((export, at));
+        has_earlier
+    }
+
+    /// Frees unused memory, unless a clone shares the receipts.
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.0.take_if(|table| table.index.is_empty());
+        if let Some(table) = self.0.as_mut().and_then(Arc::get_mut) {
+            table.index.shrink_to_fit();
+            table.bytes.shrink_to_fit();
+        }
+    }
+
+    /// Returns the size of the receipts in memory, in bytes. O(1).
+    pub(crate) fn weight(&self) -> usize {
+        let Some(table) = &self.0 else { return 0 };
+        size_of::<Table>() + size_of_val(&*table.index) + table.bytes.len() + size_of_val(&*table.exports)
+    }
+}
