@@ -20,6 +20,7 @@ use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{Merge, MergeStep, ProfileTransfer, ShardOp};
 use proffer_engine::profile::state::merges::{Arrival, Arriving, Leaving, MergeId, Merges};
+use proffer_engine::profile::state::suppression::{ErasedOrder, Heirs};
 use proffer_engine::time::{Span, Timestamp};
 use tokio::time::{Instant, sleep};
 
@@ -32,7 +33,7 @@ use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS, MOVES_MAX};
 
 /// The reason for refusing a merge of two profiles that do not fit into one.
 const TOO_LARGE: &str = "the merged profile would exceed the limit on attributes, segments, rows, orders, promotion codes, experiments \
-                         or opt-outs; remove data from one of the two profiles first";
+                         or opt-outs; remove data from one of the two profiles first, and until then send opt-outs to both ids";
 
 /// Drives merges of profiles from step to step.
 pub(crate) struct Merging {
@@ -512,6 +513,9 @@ impl Handle {
         own.retain(|arrival| arrival.from == *customer);
         check_settled(&own).and(check_settled(&arrivals))?;
 
+        let inherited = person.orders_after_erasure().into_iter().filter(|order| order.heirs == Heirs::All);
+        let orders: Vec<_> = inherited.map(|order| ErasedOrder { heirs: Heirs::Nobody, ..order }).collect();
+
         let forgotten = arrivals.iter().map(async |arrival| {
             let alias_end = self.alias_end(tenant, customer, arrival, deadline).await?;
             let hash = self.customer_hash(tenant, &arrival.from);
@@ -525,6 +529,11 @@ impl Handle {
                 return Ok(Some(arrival.from.clone()));
             }
             let of = Pair::of(tenant, customer, arrival);
+            if alias_end.is_none() && !orders.is_empty() {
+                let step =
+                    MergeStep::Suppress { person: customer.clone(), opt_outs: Vec::new(), orders: orders.clone() };
+                merging.step(of, of.source, step, deadline).await?;
+            }
             merging.step(of, of.source, MergeStep::Forget, deadline).await.map(|()| None)
         });
         let aliases = in_batches(forgotten.map(FutureExt::boxed).collect()).await?;

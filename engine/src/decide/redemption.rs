@@ -99,7 +99,8 @@ impl Situation<'_> {
         };
         let record = |respond| Some(measure_respond(catalog, self.subject.profile, respond, &at));
 
-        match (&call.step, order.as_ref().map(OrderFacts::is_undone)) {
+        let is_undone = order.as_ref().map(OrderFacts::is_undone);
+        match (&call.step, is_undone.or_else(|| self.is_erased_refund(&respond).then_some(true))) {
             (CodeStep::Redeem(_), Some(true)) => return Err(Rejection::Refunded.into()),
             (CodeStep::Redeem(_), Some(false)) | (CodeStep::Refund(_), Some(true)) => {
                 return Ok((Accepted { is_repeat: true, ..accepted }, None));
@@ -267,6 +268,14 @@ impl Situation<'_> {
     fn known_order(&self, respond: &Respond) -> Option<OrderFacts> {
         let orders = &self.subject.profile?.interactions.as_ref()?.orders;
         orders.get(respond.order.as_ref()?.hash).filter(|order| self.at.now < order.until)
+    }
+
+    /// Returns true if the order's redemption was refunded before the customer's erasure.
+    fn is_erased_refund(&self, respond: &Respond) -> bool {
+        let history = self.subject.profile.and_then(|profile| profile.interactions.as_ref());
+        history
+            .zip(respond.order.as_ref())
+            .is_some_and(|(history, order)| history.is_erased_refund(order.hash, self.at.now))
     }
 
     /// Returns the units that the customer holds for the offer. The next command frees those that have expired.

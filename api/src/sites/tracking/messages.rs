@@ -556,7 +556,7 @@ impl Sender<'_> {
                 "/previousId",
                 "cannot be merged: it was merged into another customer, or would make the profile of userId too \
                  large; do not resend the message, but call POST /api/v1/profiles/{customerId}/merge, whose error \
-                 says which",
+                 says which, and until then send opt-outs to both ids",
             )),
             Some(error) => Err(error.into()),
             None => Ok(()),

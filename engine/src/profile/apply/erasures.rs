@@ -11,7 +11,7 @@ use crate::profile::command::{Merge, MergeStep};
 use crate::profile::records::{LogRecord, RecordBody};
 use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
-use crate::profile::state::merges::{Away, Leaving, LoggedId, Merges};
+use crate::profile::state::merges::{Away, Leaving, LoggedId, MergeId, Merges};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::read_page;
@@ -114,6 +114,15 @@ impl<L: StateReader> Draft<'_, L> {
         };
         let hash = self.reader().share().key.digest(&id.tenant, &id.customer.0);
         self.log_erased_id(&id.tenant, LoggedId { hash, after: link.merged_before, through });
+    }
+
+    /// Like [`Draft::log_erased_link`], for a link that a later merge has replaced.
+    pub(crate) fn log_erased_earlier_link(&mut self, id: &ProfileId, profile: &Profile, merge: MergeId) {
+        let mut links = profile.away().into_iter().flat_map(|away| &away.earlier);
+        let Some((_, span)) = links.find(|(earlier, _)| *earlier == merge) else { return };
+
+        let hash = self.reader().share().key.digest(&id.tenant, &id.customer.0);
+        self.log_erased_id(&id.tenant, LoggedId { hash, after: span.from, through: span.until });
     }
 
     fn log_erased_id(&mut self, tenant: &TenantId, id: LoggedId) {

@@ -15,7 +15,7 @@ use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
 use crate::profile::records::RecordBody;
 use crate::profile::state::merges::{Arrival, Arriving, Away, Leaving, LoggedId, MergeId, Merges, unlink};
-use crate::profile::state::suppression::ErasedOrder;
+use crate::profile::state::suppression::{ErasedOrder, Heirs};
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::shard::ShardState;
@@ -35,7 +35,7 @@ pub enum Unmergeable {
     /// The target would exceed its limit of merged ids.
     #[error(
         "the target profile would exceed 1,000 aliases, 1,000 merges within 30 days or 3,000 ids in total; \
-         end aliases that you no longer need, or retry later"
+         end aliases that you no longer need, or retry later, and until then send opt-outs to both ids"
     )]
     TooMany,
     /// The merge was canceled at the target.
@@ -95,7 +95,8 @@ impl ProfileTransfer {
         let mut interactions = profile.interactions.clone();
         if let Some(interactions) = &mut interactions {
             interactions.merges = Merges::default();
-            interactions.add_erased_orders(profile.erased_orders());
+            let inherited = profile.erased_orders().iter().filter(|order| order.heirs != Heirs::Nobody);
+            interactions.add_erased_orders(&Vec::from_iter(inherited.copied()));
         }
         ProfileTransfer {
             attributes: named(&profile.attributes),
@@ -189,13 +190,21 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Reopen if is_sealed(&profile, merge.merge) => self.reopen(&mut profile),
             MergeStep::Settle => self.arrive(&mut profile, merge.merge, Arriving::Received, Some(Arriving::Settled)),
             MergeStep::Abandon => self.arrive(&mut profile, merge.merge, Arriving::Expected, None),
-            MergeStep::Forget if left_by == Some(merge.merge) => self.forget_link(&id, &mut profile),
-            MergeStep::Forget => self.arrive(&mut profile, merge.merge, Arriving::Settled, None),
+            MergeStep::Forget if left_by == Some(merge.merge) => self.forget_link(&id, &mut profile, &[]),
+            MergeStep::Forget => {
+                self.log_erased_earlier_link(&id, &profile, merge.merge);
+                self.arrive(&mut profile, merge.merge, Arriving::Settled, None);
+            }
             MergeStep::Unlink if merge.merge != MergeId::default() && left_by != Some(merge.merge) => {
                 note_alias_end(&mut profile, merge.merge)
             }
             MergeStep::Unlink if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
             MergeStep::Unlink => unlink(&mut profile, self.now()),
+            MergeStep::Suppress { orders, .. } if id.customer.is_visitor() => {
+                if left_by == Some(merge.merge) {
+                    self.forget_link(&id, &mut profile, orders);
+                }
+            }
             MergeStep::Suppress { person, opt_outs, orders } => self.suppress(&mut profile, person, opt_outs, orders),
             MergeStep::Redirect { from, into } if left_by == Some(merge.merge) => {
                 self.redirect(&mut profile, from, into)
@@ -271,6 +280,7 @@ impl<L: StateReader> Draft<'_, L> {
             into: into.clone(),
             at: self.now(),
             merged_before,
+            earlier: interactions.merges.away().map(|away| away.ended_links(self.now())).unwrap_or_default(),
             leaving: Leaving::Sealed(held),
         };
         interactions.merges.change(|known| known.away = Some(away));
@@ -356,7 +366,8 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Removes a link to a person who is being erased. The id keeps its own opt-outs, and its data from after the link.
-    fn forget_link(&mut self, id: &ProfileId, profile: &mut Profile) {
+    /// If it is still linked, it also keeps the hashes of the person's `orders`.
+    fn forget_link(&mut self, id: &ProfileId, profile: &mut Profile, orders: &[ErasedOrder]) {
         if let Some(link) = profile.away() {
             self.log_erased_link(id, link);
         }
@@ -364,7 +375,7 @@ impl<L: StateReader> Draft<'_, L> {
         match profile.check_active(self.now()) {
             Ok(()) => profile.interactions.get_or_insert_default().merges.change(|known| known.away = None),
             Err(Refusal::Moving) => {}
-            Err(_) => *profile = Profile::suppression(profile.own_opt_outs(), &[]),
+            Err(_) => *profile = Profile::suppression(profile.own_opt_outs(), orders),
         }
     }
 

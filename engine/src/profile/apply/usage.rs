@@ -239,6 +239,17 @@ impl Allowance<'_> {
         if let Some(table) = refusing().find(|table| grows(*table) && is_full(*table)) {
             return Err(Refusal::QuotaExceeded(table));
         }
+
+        // A server's order outlasts its visitor, and then counts as a customer's data.
+        let order_bytes =
+            |profile: &Profile| profile.interactions.as_ref().map_or(0, |history| history.orders.weight());
+        let adds_order = |(id, new): &(ProfileId, Profile)| {
+            new.visitor.is_some() && order_bytes(new) > reader.profile(id).map_or(0, order_bytes)
+        };
+        if has_key && is_full(ProfileBytes) && writes.profiles.iter().any(adds_order) {
+            return Err(Refusal::QuotaExceeded(ProfileBytes));
+        }
+
         let needs_memory = match (priority, has_key) {
             (Priority::OptOut, true) => false,
             (Priority::OptOut, false) | (Priority::Traffic, true) => grows(Profiles),

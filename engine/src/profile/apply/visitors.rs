@@ -1,7 +1,7 @@
 //! Visitors: profiles that expire when idle, and are evicted when their table is full (docs/adr/0055).
 //!
 //! A profile becomes a visitor's when it is created under a `visitor:` id, or by an anonymous call. When a visitor is
-//! dropped, only the opt-outs remain. They stay in the same table, as a profile without an [`InteractionHistory`].
+//! dropped, only the opt-outs and the orders that servers have reported remain.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,10 @@ use crate::primitives::counting::Window;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::{Caller, Evictions};
 use crate::profile::command::{ShardOp, TakeAccount};
+use crate::profile::ledger::facts::{Candidate, OrderFacts, Source};
 use crate::profile::ledger::offer_facts::Evidence;
 use crate::profile::state::merges::unlink;
+use crate::profile::state::suppression::Heirs;
 use crate::profile::state::{InteractionHistory, Profile, Visitor};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::KeyKind;
@@ -35,9 +37,9 @@ impl Profile {
         self.visitor.as_ref().is_some_and(|visitor| now.since_ms(visitor.last_visit) >= grain)
     }
 
-    /// Returns the time of a visitor's last visit; `None` for a customer, or a visitor with only opt-outs left.
+    /// Returns the time of a visitor's last visit; `None` for a customer, or a dropped visitor.
     pub(crate) fn idle_since(&self) -> Option<Timestamp> {
-        Some(self.visitor.as_ref().filter(|_| self.has_data())?.last_visit)
+        Some(self.visitor.as_ref().filter(|_| self.has_data() && !self.is_dropped())?.last_visit)
     }
 
     /// Returns the time when a visitor is dropped. `None` for a customer, and during a merge.
@@ -72,6 +74,26 @@ impl Profile {
         if let Some(visitor) = self.visitor.as_mut().filter(|visitor| !visitor.opt_outs.is_empty()) {
             self.interactions.get_or_insert_default().opt_outs = std::mem::take(&mut visitor.opt_outs).into();
         }
+    }
+}
+
+impl InteractionHistory {
+    /// Returns the history that a dropped visitor keeps, and the expiry of its last order; `None` without a server's order.
+    fn after_drop(&self, now: Timestamp) -> Option<(InteractionHistory, Timestamp)> {
+        let is_of_server = |order: &OrderFacts| {
+            order.facts.iter().any(|fact| fact.source == Source::Server)
+                || order.candidates.iter().any(Candidate::is_redemption)
+        };
+        let orders: Vec<_> = self.orders.iter().filter(is_of_server).collect();
+        let erased: Vec<_> =
+            self.merges.erased_orders().iter().copied().filter(|order| order.heirs != Heirs::NoDevices).collect();
+        let until = orders.iter().map(|order| order.until).chain(erased.iter().map(|order| order.until)).max()?;
+
+        let mut kept = InteractionHistory::of_orders(orders, now);
+        kept.opt_outs.clone_from(&self.opt_outs);
+        kept.add_erased_orders(&erased);
+        kept.merges.change(|known| known.is_dropped = true);
+        Some((kept, until))
     }
 }
 
@@ -129,7 +151,12 @@ impl<L: StateReader> Draft<'_, L> {
         profile.unpack_opt_outs();
         // Other ids lead to the target of a merge, so the target must stay.
         let is_target = profile.merges().is_some_and(|merges| !merges.arrivals().is_empty());
-        let earlier = profile.visitor.take().map(|visitor| visitor.until);
+        let mut earlier = profile.visitor.take().map(|visitor| visitor.until);
+        if profile.is_dropped() {
+            profile.interactions.get_or_insert_default().merges.change(|known| known.is_dropped = false);
+            earlier = None;
+        }
+
         if is_visit && !is_target {
             let idle = now.plus_ms(i64::from(caller.idle_seconds) * SECOND_MS);
             let until = earlier.max(windows_end(op, now)).map_or(idle, |until| until.max(idle));
@@ -152,8 +179,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Deletes a visitor's data, except unexpired opt-outs. Releases the visitor's reserved units, and keeps the
-    /// visitor's results in the totals of experiments.
+    /// Deletes a visitor's data, except unexpired opt-outs and servers' orders. Releases the visitor's reserved units,
+    /// and keeps the visitor's results in the totals of experiments.
     pub(crate) fn drop_visitor(&mut self, id: ProfileId, keeps_keys: bool) {
         let mut profile = self.open_profile(&id);
         let now = self.now();
@@ -169,6 +196,13 @@ impl<L: StateReader> Draft<'_, L> {
             self.close_counted_days(&id, &history);
         }
         self.tally(&id.tenant, history.experiments.participations().iter().cloned().map(TallyUpdate::Departure));
+
+        if let Some((kept, until)) = history.after_drop(now) {
+            let visitor = profile.visitor.map(|visitor| Box::new(Visitor { until, ..*visitor }));
+            return self
+                .store_profile(id, Profile { visitor, interactions: Some(Box::new(kept)), ..Profile::default() });
+        }
+
         let visitor = profile.visitor.filter(|visitor| now < visitor.opt_out_expiry());
         let visitor = visitor.map(|visitor| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..*visitor }));
         self.writes.profiles.push((id, Profile { visitor, ..Profile::default() }));

@@ -57,7 +57,7 @@ pub enum MergeStep {
     /// `MergeId::default()` matches any merge. At the target: let the record of an ended alias expire.
     Unlink,
     /// At the source: erase an alias, and keep the person's opt-outs and orders under its hash. If the alias has just
-    /// ended, add them.
+    /// ended, add them. At a device: like `Forget`, but keep the orders.
     Suppress {
         /// The customer id of the erased person.
         person: CustomerId,

@@ -130,7 +130,7 @@ impl OrderFacts {
         };
 
         let mut facts = self.facts.clone();
-        facts.retain(|fact| !is_outranked(fact) && !is_ignored(fact));
+        facts.retain(|fact| !is_outranked(fact) && !is_ignored(fact) && !fact.message.is_copy);
 
         let total = balance.amount.unwrap_or_default();
         for amount in
@@ -222,7 +222,7 @@ impl<'a> Balance<'a> {
         let total = self.amount.unwrap_or_default();
         let mut by_way = BTreeMap::new();
         let mut distinct = 0_i64;
-        for &refund in refunds {
+        for &refund in refunds.iter().filter(|refund| !refund.message.is_copy) {
             let is_outranked =
                 refunds.iter().any(|other| other.source > refund.source && other.refund_id() == refund.refund_id());
             let Some(asked) = self.requested(refund).ok().filter(|_| self.stands && !is_outranked) else { continue };

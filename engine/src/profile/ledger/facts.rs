@@ -111,6 +111,8 @@ pub struct Message {
     /// Tells apart the reports of one type and offer: a hash of an event's details, or of a history line's identity.
     /// A live redemption and its refund have the number of their profile among the merged ones.
     pub variant: u64,
+    /// True for a refund that a merged profile has reported too. It counts nothing, but its key stays known.
+    pub is_copy: bool,
 }
 
 /// The origin of a fact, in rising order of trust.
@@ -490,12 +492,30 @@ impl OrderFacts {
         self.facts.sort_dyn_by_key(|fact| fact.at);
     }
 
+    /// Returns the live refunds without a `refundId` whose keys `other` lacks, unless they still wait for their order.
+    fn refunds_unknown_to(&self, other: &OrderFacts) -> Vec<&Fact> {
+        let is_reported = self.reports().next().is_some();
+        let keyed = self.facts.iter().filter(|fact| matches!(fact.message.refund, Some(RefundId::Key(_))));
+        let counted = keyed.filter(|fact| is_reported && fact.is_live() && !fact.message.is_copy);
+        counted.filter(|fact| other.facts.iter().all(|known| known.identity() != fact.identity())).collect()
+    }
+
     /// Returns the union with the facts that another profile has of the same order. Where imports differ, `self` wins.
     pub(crate) fn union(&self, other: &OrderFacts) -> OrderFacts {
         let mut union = other.clone();
         let redemptions = other.facts.iter().filter(|fact| fact.is_live_redemption());
         let profiles = redemptions.map(|fact| fact.message.variant.saturating_add(1)).max().unwrap_or(0);
+        let mut originals = other.refunds_unknown_to(self);
+        let own_refunds = self.refunds_unknown_to(other);
         for mut fact in self.facts.iter().cloned() {
+            // A shop that reports an order under two ids reports its refunds under both, too.
+            let amount = |of: &Fact| of.message.amount.map(|amount| (amount.original, amount.currency));
+            let is_alike = |of: &&Fact| (of.source, of.way(), amount(of)) == (fact.source, fact.way(), amount(&fact));
+            if let Some(place) = originals.iter().position(is_alike).filter(|_| own_refunds.contains(&&fact)) {
+                originals.remove(place);
+                fact.message.is_copy = true;
+            }
+
             // Two profiles that redeemed for one order got two discounts.
             if fact.is_live_redemption() {
                 fact.message.variant = fact.message.variant.saturating_add(profiles);

@@ -9,7 +9,7 @@ use crate::limits::{ERASED_ORDERS_PER_PROFILE, MERGED_IDS_MAX, MERGED_MS, MERGES
 use crate::profile::command::trust::Trust;
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
-use crate::time::Timestamp;
+use crate::time::{Span, Timestamp};
 
 /// The permanent id of one merge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -28,6 +28,8 @@ pub(crate) struct Known {
     pub(crate) former_ids: Vec<LoggedId>,
     /// True if the profile is a [suppression](super::suppression).
     pub(crate) is_erased: bool,
+    /// True if the profile is that of a dropped visitor, and stays only for its orders.
+    pub(crate) is_dropped: bool,
     /// The orders that the person had before an erasure, sorted by hash.
     pub(crate) erased_orders: Vec<ErasedOrder>,
 }
@@ -64,6 +66,21 @@ pub struct Away {
     pub merged_before: Timestamp,
     /// The progress of the merge at the source.
     pub leaving: Leaving,
+    /// The id's earlier links and their times, oldest first. The erasure of an earlier user needs them.
+    pub earlier: Vec<(MergeId, Span)>,
+}
+
+impl Away {
+    /// Returns the latest links that have ended in the last 30 days, including this one.
+    pub(crate) fn ended_links(&self, now: Timestamp) -> Vec<(MergeId, Span)> {
+        let mut links = self.earlier.clone();
+        if let Leaving::Unlinked { at, .. } = self.leaving {
+            links.push((self.merge, Span { from: self.merged_before, until: at }));
+        }
+
+        links.retain(|(_, span)| now.since_ms(span.until) < MERGED_MS);
+        links.split_off(links.len().saturating_sub(MERGED_IDS_MAX))
+    }
 }
 
 /// The progress of a merge at its source.
@@ -244,6 +261,7 @@ impl Merges {
     pub(crate) fn weight(&self) -> usize {
         let away = self.away().map_or(0, |away| {
             away.into.0.len()
+                + size_of_val(away.earlier.as_slice())
                 + match &away.leaving {
                     Leaving::Sealed(held) => size_of_val(held.as_slice()),
                     Leaving::Gone(_, opt_outs) => size_of_val(opt_outs.as_slice()),
@@ -269,6 +287,11 @@ impl Profile {
     /// Returns the profile's merge state.
     pub fn merges(&self) -> Option<&Merges> {
         self.interactions.as_ref().map(|interactions| &interactions.merges)
+    }
+
+    /// Returns true if the profile is that of a dropped visitor, and stays only for its orders.
+    pub(crate) fn is_dropped(&self) -> bool {
+        self.merges().and_then(|merges| merges.0.as_ref()).is_some_and(|known| known.is_dropped)
     }
 
     /// Returns the merge that moved this profile into another, or is about to.

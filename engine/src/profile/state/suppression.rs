@@ -34,6 +34,21 @@ pub struct ErasedOrder {
     pub hash: u64,
     /// The time at which the order's facts would have expired.
     pub until: Timestamp,
+    /// True for a redemption that was refunded, and so cannot be made again.
+    pub is_undone: bool,
+    /// The other ids that get this hash.
+    pub heirs: Heirs,
+}
+
+/// The ids that inherit the hash of an erased order, most first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub enum Heirs {
+    /// A merge's target, and an erased person's aliases and linked devices.
+    All,
+    /// No devices, because only pages have reported the order, and they can invent both at will.
+    NoDevices,
+    /// A device has the hash from its erased user. Its next user is another person.
+    Nobody,
 }
 
 impl InteractionHistory {
@@ -44,21 +59,29 @@ impl InteractionHistory {
         is_listed && self.orders.get(hash).is_none()
     }
 
+    /// Returns true if an erasure has removed the redemption with this hash, after its refund. O(orders).
+    pub(crate) fn is_erased_refund(&self, hash: u64, now: Timestamp) -> bool {
+        self.merges.erased_orders().iter().any(|order| order.hash == hash && order.is_undone && now < order.until)
+    }
+
     /// Returns the orders that the person's ids keep after an erasure. O(facts).
     pub fn orders_after_erasure(&self) -> Vec<ErasedOrder> {
-        // A refunded redemption has returned its unit, so a new one for the same order must take a unit again.
         let reported = self.orders.iter().filter(|order| !order.id.is_empty() && order.reports().next().is_some());
-        let standing = reported.filter(|order| !order.is_redemption() || !order.is_undone());
-        let own = standing.map(|order| ErasedOrder { hash: order.hash, until: order.until });
+        let own = reported.map(|order| ErasedOrder {
+            hash: order.hash,
+            until: order.until,
+            is_undone: order.is_redemption() && order.is_undone(),
+            heirs: if order.balance().is_confirmed() { Heirs::All } else { Heirs::NoDevices },
+        });
         own.chain(self.merges.erased_orders().iter().copied()).collect()
     }
 
-    /// Adds erased orders. An erasure is never refused, so the orders that expire first make room in a full list.
+    /// Adds erased orders. An erasure is never refused, so a full list drops pages' orders, and then the oldest.
     pub(crate) fn add_erased_orders(&mut self, more: &[ErasedOrder]) {
         self.merges.change(|known| {
             let orders = &mut known.erased_orders;
             orders.extend(more);
-            orders.sort_dyn_by_key(|order| Reverse(order.until));
+            orders.sort_dyn_by_key(|order| (order.heirs, Reverse(order.until)));
 
             let mut seen = BTreeSet::new();
             orders.retain(|order| seen.insert(order.hash));

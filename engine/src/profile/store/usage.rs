@@ -61,5 +61,8 @@ fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 3] {
         ];
     }
     let opt_outs = profile.own_opt_outs().len().div_ceil(OPT_OUTS_PER_ENTRY) as u64;
+    if profile.is_dropped() {
+        return [(ShardTable::Visitors, 0), (ShardTable::ProfileBytes, bytes), (ShardTable::VisitorOptOuts, opt_outs)];
+    }
     [(ShardTable::Visitors, count), (ShardTable::VisitorBytes, bytes), (ShardTable::VisitorOptOuts, opt_outs)]
 }

@@ -342,10 +342,14 @@ fn a_suppression_names_no_id_and_survives_storage_and_handovers_until_an_opt_in(
 
 #[test]
 fn ticks_drop_the_hashes_of_erased_orders_and_keep_the_opt_outs() {
-    use crate::profile::state::suppression::ErasedOrder;
+    use crate::profile::state::suppression::{ErasedOrder, Heirs};
 
-    let orders =
-        [1, 2].map(|days: u8| ErasedOrder { hash: days.into(), until: START.plus_ms(i64::from(days) * DAY_MS) });
+    let orders = [1, 2].map(|days: u8| ErasedOrder {
+        hash: days.into(),
+        until: START.plus_ms(i64::from(days) * DAY_MS),
+        is_undone: false,
+        heirs: Heirs::All,
+    });
     let mut state = ShardState::new();
     for (who, opt_outs) in [("ann", vec![OptOut::All]), ("ben", Vec::new())] {
         let suppress = MergeStep::Suppress { person: CustomerId::new("cy"), opt_outs, orders: orders.to_vec() };
