@@ -533,6 +533,8 @@ pub struct AccountReport {
     pub in_flight: u64,
     /// The holdings of each shard. Shards that hold nothing are omitted.
     pub shards: Vec<ShardReport>,
+    /// The numbers of the personal codes that were given out or skipped, in ascending order.
+    pub spent_numbers: Vec<std::ops::Range<u64>>,
     /// The account's pacing state, if the cap is paced.
     pub pacer: Option<Pacer>,
 }

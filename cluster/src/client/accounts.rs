@@ -118,7 +118,17 @@ impl Sides {
             let ordinal = row.account.ordinal;
             let span = row.span;
             let limit = row.limit;
-            AccountReport { cap, ordinal, span, limit, pool, in_flight, shards: held_units, pacer: row.pacer.clone() }
+            AccountReport {
+                cap,
+                ordinal,
+                span,
+                limit,
+                pool,
+                in_flight,
+                shards: held_units,
+                spent_numbers: self.spent_numbers(cap),
+                pacer: row.pacer.clone(),
+            }
         });
         BudgetReport { accounts: accounts.collect() }
     }

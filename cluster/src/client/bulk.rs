@@ -71,6 +71,7 @@ impl Handle {
     }
 
     /// Gives the codes of a staged upload to their owners. A code works only once its upload is added to the pool.
+    /// If `is_withdrawn`, takes them back instead, and so removes the profiles that have nothing else.
     ///
     /// # Errors
     /// [`Error::Partial`] says how many were applied and which were refused.
@@ -78,14 +79,15 @@ impl Handle {
         &self,
         tenant: &TenantId,
         grants: Vec<(CustomerId, PersonalCode)>,
+        is_withdrawn: bool,
         deadline: Instant,
     ) -> Result<usize, Error> {
         let ops = grants.into_iter().map(|(customer, code)| {
             let update = CodeUpdate {
                 tenant: tenant.clone(),
                 customer: customer.clone(),
-                added: Some(code),
-                removed: Vec::new(),
+                added: (!is_withdrawn).then_some(code),
+                removed: Vec::from_iter(is_withdrawn.then_some(code)),
                 skipped: Vec::new(),
             };
             (customer, ShardOp::Codes(Box::new(update)))

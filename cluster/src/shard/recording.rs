@@ -122,7 +122,7 @@ impl ShardLeader {
             if let Some(view) = self.context.views.tenant(&id.tenant)
                 && let Some(profile) = self.overlay.view(&self.state).profile(&id)
             {
-                update.removed = profile.ended_codes(&view.catalog);
+                update.removed.extend(profile.ended_codes(&view.catalog));
             }
         } else if let ShardOp::PatchProfile { tenant, customer, patch } = op
             && let Some(at) = patch.as_of

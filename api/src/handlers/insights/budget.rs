@@ -29,7 +29,7 @@ pub(super) struct Budget<'a> {
     accounts: Vec<Account<'a>>,
 }
 
-/// The balance of one cap in one period: `pool + inFlight + free + reserved + spent = limit`.
+/// The balance of one cap in one period: `pool + inFlight + free + reserved + spent + revoked = limit`.
 #[derive(Clone, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Account<'a> {
@@ -48,6 +48,9 @@ struct Account<'a> {
     free: Number,
     reserved: Number,
     spent: Number,
+    /// The revoked codes that decisions have skipped or had given out. Absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revoked: Option<Number>,
     shards: Vec<Shard>,
     /// The cap's pacing. Absent unless the cap is paced and its offer runs in this period.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,6 +65,7 @@ struct Shard {
     free: Number,
     reserved: Number,
     /// The shard's spending, net of refunds. It can be negative if a profile merge moved refunded orders to the shard.
+    /// It includes the account's `revoked` codes.
     spent: Number,
     as_of: String,
 }
@@ -85,7 +89,11 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let mut accounts = Vec::new();
     for (number, cap) in global.enumerate() {
         for account in report.accounts.iter().filter(|account| account.cap == cap.cap) {
-            let described = describe(cap, account, now);
+            let pool = catalog.pool_of(offer.key).filter(|_| cap.origin == CapOrigin::Codes);
+            let revoked = pool.into_iter().flat_map(|pool| catalog.revoked_numbers(pool.key));
+            let revoked = revoked.filter(|number| account.spent_numbers.iter().any(|spent| spent.contains(number)));
+
+            let described = describe(cap, account, revoked.count(), now);
             if number == 0 && (first.is_none() || account.span.contains(now)) {
                 first = Some(described.clone());
             }
@@ -96,7 +104,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&Budget { offer_id: &offer.id, first, accounts }))
 }
 
-fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport, now: Timestamp) -> Account<'a> {
+fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport, revoked: usize, now: Timestamp) -> Account<'a> {
     let is_money = cap.origin == CapOrigin::BudgetDaily;
     let amount = |units: f64| Number(if is_money { units.round() / 1e6 } else { units });
     let sum = |part: fn(&ShardReport) -> i128| amount(account.shards.iter().map(part).sum::<i128>() as f64);
@@ -125,7 +133,8 @@ fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport, now: Timestamp)
         in_flight: amount(account.in_flight as f64),
         free: sum(|shard| shard.free.into()),
         reserved: sum(|shard| shard.reserved.into()),
-        spent: sum(|shard| shard.spent),
+        spent: Number(sum(|shard| shard.spent).0 - revoked as f64),
+        revoked: (revoked > 0).then_some(Number(revoked as f64)),
         shards: shards.collect(),
         pacing: account.pacer.as_ref().and_then(|pacer| AccountPacing::new(cap, pacer, now)),
     }

@@ -164,6 +164,11 @@ impl CodeList {
         }
     }
 
+    /// Returns the numbers of the revoked codes that were free or generated.
+    pub(crate) fn revoked_numbers(&self) -> impl Iterator<Item = u64> {
+        self.revoked.into_iter().filter(|id| id.is_unit()).map(|id| u64::from(id.number))
+    }
+
     fn is_revoked(&self, id: CodeId) -> bool {
         self.revoked.contains(&id)
             || !id.is_unit() && self.get(id).is_some_and(|(_, state)| state == CodeState::Revoked)

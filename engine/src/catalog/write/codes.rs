@@ -183,6 +183,11 @@ impl TenantCatalog {
         self.code_list(pool).map(CodeList::counts).unwrap_or_default()
     }
 
+    /// Returns the numbers of a pool's revoked codes that were free or generated.
+    pub fn revoked_numbers(&self, pool: PoolKey) -> impl Iterator<Item = u64> {
+        self.code_list(pool).into_iter().flat_map(CodeList::revoked_numbers)
+    }
+
     /// Returns a pool's imported codes from the id `start` on, in the order of their ids. Show them only to an admin.
     pub fn codes_from(&self, pool: PoolKey, start: CodeId) -> impl Iterator<Item = (CodeId, &str)> {
         self.code_list(pool).into_iter().flat_map(move |list| list.codes_from(start))

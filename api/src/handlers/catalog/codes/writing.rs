@@ -74,8 +74,17 @@ pub(super) async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
 
     // The owners come before the last step, so that no failure leaves a code without its owner.
     stage(&ctx, upload.pieces).await?;
-    grant(&ctx, grants).await?;
-    let (change_set, revision) = add_or_draft(&ctx, pool.key, upload.hash, "Add codes to").await?;
+    if let Err(problem) = grant(&ctx, &grants).await {
+        withdraw(&ctx, &grants).await;
+        return Err(problem);
+    }
+
+    // After any other failure, the codes may be in the pool.
+    let result = add_or_draft(&ctx, pool.key, upload.hash, "Add codes to").await;
+    if result.as_ref().is_err_and(|problem| problem.status().is_client_error()) {
+        withdraw(&ctx, &grants).await;
+    }
+    let (change_set, revision) = result?;
 
     let added = if change_set.is_some() { 0 } else { count };
     let status = status_of(change_set.as_ref());
@@ -121,16 +130,13 @@ async fn stage(ctx: &RequestContext, pieces: Vec<CodePiece>) -> Result<(), Probl
 }
 
 /// Writes the codes of a staged list into their owners' profiles. They do not work yet, so a failure has no partial effect.
-async fn grant(ctx: &RequestContext, grants: Vec<Grant>) -> Result<(), Problem> {
-    let lines: Vec<usize> = grants.iter().map(|grant| grant.line).collect();
-    let grants = grants.into_iter().map(|grant| (grant.owner, grant.code)).collect();
-
-    match ctx.handle().grant_codes(ctx.tenant(), grants, ctx.deadline).await {
+async fn grant(ctx: &RequestContext, grants: &[Grant]) -> Result<(), Problem> {
+    match ctx.handle().grant_codes(ctx.tenant(), by_owner(grants), false, ctx.deadline).await {
         Ok(_) => Ok(()),
         Err(Error::Partial { refused, cause, .. }) if matches!(*cause, Error::Invalid(_)) => {
             let mut faults = Faults::new();
             for (place, error) in refused {
-                let line = lines[place];
+                let line = grants[place].line;
                 add_fault(&mut faults, line, || {
                     format!("the code on line {line} cannot be given to its owner: {error}")
                 });
@@ -140,6 +146,15 @@ async fn grant(ctx: &RequestContext, grants: Vec<Grant>) -> Result<(), Problem> 
         Err(Error::Partial { cause, .. }) => Err((*cause).into()),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Takes back the codes of a failed import, so that it leaves no new profiles. A code that remains never works.
+async fn withdraw(ctx: &RequestContext, grants: &[Grant]) {
+    _ = ctx.handle().grant_codes(ctx.tenant(), by_owner(grants), true, ctx.deadline).await;
+}
+
+fn by_owner(grants: &[Grant]) -> Vec<(CustomerId, PersonalCode)> {
+    grants.iter().map(|grant| (grant.owner.clone(), grant.code)).collect()
 }
 
 /// Adds a staged list to its pool. If the tenant requires approval, stores and returns a draft instead, named after `action`.
