@@ -196,6 +196,10 @@ async fn caps_go_on_after_an_export_with_history() {
     for (customer, is_offered) in [("ann", false), ("bob", true), ("cy", false)] {
         assert_eq!([source.offers_to(customer).await, copy.offers_to(customer).await], [is_offered; 2], "{customer}");
     }
+
+    let removal = "customerId,timestamp,outcome,offerId,channel,deleted\nann,2025-12-24,impression,A,web,true\n";
+    source.import("history.csv", removal).unwrap();
+    assert!(source.offers_to("ann").await);
 }
 
 #[tokio::test]
