@@ -187,3 +187,22 @@ async fn a_line_with_an_id_counts_once_after_a_merge() {
         assert_eq!(state(&shop).await, before, "{line}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn fatigue_returns_when_the_outcome_that_ended_it_is_removed() {
+    let shop = Shop::open().await;
+    shop.put("offers/a", json!({"fatigue": {"halfLifeHours": 100, "strength": 2}})).await;
+    for (day, outcome) in [(27, "impression"), (28, "click"), (29, "impression")] {
+        changes(&shop, &line(json!({"outcome": outcome, "timestamp": format!("2026-05-{day}")}))).await;
+    }
+    let score = async || shop.simulate("ann").await["decisions"][0]["score"].as_f64().unwrap();
+    let tired = score().await;
+
+    for line in [json!({"outcome": "click"}), json!({"outcome": "conversion", "orderId": "1"})].map(line) {
+        changes(&shop, &line).await;
+        assert!(score().await > 1.1 * tired);
+
+        changes(&shop, &deleted(&line)).await;
+        assert!((score().await / tired - 1.0).abs() < 0.001);
+    }
+}

@@ -100,7 +100,7 @@ impl<L: StateReader> Draft<'_, L> {
             if known.is_none() {
                 is_new = self.add_entry(id, profile, record, at)?;
             }
-            is_new |= profile.interactions.get_or_insert_default().fill_metrics(record, &mut receipt, at, now)?;
+            is_new |= profile.interactions.get_or_insert_default().fill_metrics(record, &mut receipt, at, now);
         }
 
         if known.map_or(is_new, |known| known != receipt) {
@@ -122,7 +122,7 @@ impl<L: StateReader> Draft<'_, L> {
         let history = profile.interactions.get_or_insert_default();
         for &(cap, window) in record.caps.iter().filter(|(_, window)| window.contains(at, now)) {
             if !history.can_count(cap, window) {
-                return Err(Refusal::HistoryFull);
+                return Err(Refusal::ProfileFull);
             }
             history.count_use(cap, window, at);
         }
@@ -306,23 +306,17 @@ impl Profile {
 
 impl InteractionHistory {
     /// Counts a record in the metrics that lack it, and stores what they read of an event. Returns false if none lacks it.
-    fn fill_metrics(
-        &mut self,
-        record: &PastRecord,
-        receipt: &mut Receipt,
-        at: Timestamp,
-        now: Timestamp,
-    ) -> Result<bool, Refusal> {
+    fn fill_metrics(&mut self, record: &PastRecord, receipt: &mut Receipt, at: Timestamp, now: Timestamp) -> bool {
         let feeds =
             Vec::from_iter(record.feeds.iter().filter(|feed| feed.window.contains(at, now) && !receipt.has_fed(feed)));
         if feeds.is_empty() {
-            return Ok(false);
+            return false;
         }
 
         let Some(effects) = &mut receipt.effects else {
             feeds.iter().for_each(|feed| self.metrics.feed(feed, at));
             receipt.settled.extend(feeds.iter().map(|feed| (feed.metric, feed.generation)));
-            return Ok(true);
+            return true;
         };
         feeds.iter().for_each(|feed| self.metrics.feed_order(feed, at));
         effects.feeds.extend(feeds.into_iter().cloned());
@@ -333,10 +327,10 @@ impl InteractionHistory {
             if let Stored::Event(earlier) = effects.stored {
                 self.events.remove(at, earlier);
             }
-            self.add_event(&event)?;
+            self.events.push(&event);
             effects.stored = Stored::Event(event.fingerprint());
         }
-        Ok(true)
+        true
     }
 
     /// Finds the last positive outcome of each offer again, if it may have been one of the `removed`.
