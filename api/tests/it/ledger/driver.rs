@@ -138,7 +138,11 @@ impl Driver {
             }
 
             accepted.push(*step);
-            ledger.record(step.entry);
+            if step.route == Route::Removal {
+                ledger.remove(step.entry);
+            } else {
+                ledger.record(step.entry);
+            }
             if !reply.status.is_success() || !items(&answer["rejected"]).is_empty() {
                 differences.push(format!("step {} is refused: {answer}", step.entry.key));
             } else if matches!(step.entry.fact, Fact::Proposition { .. }) {

@@ -438,6 +438,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         Refusal::ProfileFull => Error::ProfileFull,
         Refusal::MemoryLow => Error::unavailable(refusal.to_string()),
         Refusal::ProfileTooLarge
+        | Refusal::ImportExpired
         | Refusal::TooManyCodes
         | Refusal::Malformed(_)
         | Refusal::NotProposed

@@ -140,6 +140,26 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl InteractionHistory {
+    /// Returns a history with only these orders, and the counts that follow from them. Experiments are left out.
+    pub(super) fn of_orders(mut orders: Vec<OrderFacts>, now: Timestamp) -> Self {
+        let mut history = InteractionHistory::default();
+        for order in &mut orders {
+            order.experiments.clear();
+            history.update_counters(&[], &contribution(order), now);
+
+            for unit in order.units.iter().filter(|unit| unit.state == UnitState::Taken) {
+                if let TakeAccount::Profile { window, .. } = unit.account
+                    && window.still_counts(unit.at, now)
+                {
+                    history.count_use(unit.cap, window, unit.at);
+                }
+            }
+        }
+
+        history.orders.put(&orders);
+        history
+    }
+
     /// Books a difference in outcomes, experiments and metrics. Returns true if a metric lost its minimum or maximum.
     fn update_counters(&mut self, before: &[Contribution], after: &Contribution, now: Timestamp) -> bool {
         let (removed, added) = difference(before, after, |counts| &counts.outcomes);
@@ -166,11 +186,12 @@ impl InteractionHistory {
     /// Computes the minimums and maximums of metrics again from the facts. O(facts).
     pub(super) fn restore_extremes(&mut self, now: Timestamp) {
         let counted = self.orders.iter().flat_map(|order| contribution(&order).metrics);
+        let counted = counted.chain(self.past_records.occurrences());
         self.metrics.restore_extremes(counted.filter(|(feed, at)| feed.window.still_counts(*at, now)));
     }
 
     /// Gives freed units to later orders that their caps have refused, and removes those units from `freed`.
-    fn pass_on(&mut self, freed: &mut [Vec<Unit>]) {
+    pub(super) fn pass_on(&mut self, freed: &mut [Vec<Unit>]) {
         let mut donors: Vec<_> = freed.iter_mut().filter(|units| !units.is_empty()).collect();
         if donors.is_empty() {
             return;

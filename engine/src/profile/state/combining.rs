@@ -19,7 +19,7 @@ use crate::time::Timestamp;
 
 impl Profile {
     /// Merges `other` into this profile. Expired data must already be removed from `other`. The idempotency keys of
-    /// `other` are XORed with `scope`. The caller adds the facts of orders. O(size of both · log).
+    /// `other` are XORed with `scope`. The caller adds the orders and receipts. O(size of both · log).
     ///
     /// # Errors
     /// The combined profile exceeds a limit. The caller must then discard `self`.
@@ -86,9 +86,6 @@ impl InteractionHistory {
             (known, more) => known.into_iter().chain(more).max_by_key(|(day, _)| day.from),
         };
         other.answered.into_iter().for_each(|(offer, at)| self.note_positive(offer, at));
-        self.past_records.append(&mut other.past_records);
-        self.past_records.sort_unstable();
-        self.past_records.dedup();
         let mut withheld = BTreeSet::new();
         self.ghosts = in_order(self.ghosts.drain(..).chain(other.ghosts), |(_, at)| *at);
         self.ghosts.retain(|(ghost, _)| withheld.insert(ghost.offer));

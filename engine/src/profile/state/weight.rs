@@ -100,7 +100,7 @@ impl InteractionHistory {
         size_of_val(self.outcomes.as_slice())
             + size_of_val(self.answered.as_slice())
             + size_of_val(self.ghosts.as_slice())
-            + size_of_val(self.past_records.as_slice())
+            + self.past_records.weight()
             + self.offers.weight()
             + self.orders.weight()
             + self.events.weight()

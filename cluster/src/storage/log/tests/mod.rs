@@ -391,7 +391,7 @@ async fn a_log_outgrows_a_snapshot_by_the_snapshots_size_and_the_number_of_group
         log.append(GroupId(group), 1, vec![3]).await.unwrap();
     }
     for index in 1..=70 {
-        log.append(A, index, vec![3; LOG_RECORD_BYTES_MAX]).await.unwrap();
+        log.append(A, index, vec![3; MIB as usize]).await.unwrap();
         for (snapshot_bytes, due_at) in [(0, 16), (10 * MIB, 20), (34 * MIB, 68)] {
             assert_eq!(log.has_outgrown(A, None, snapshot_bytes), index >= due_at, "{index} MiB, {snapshot_bytes}");
         }
