@@ -83,6 +83,10 @@ pub const OUTCOMES_PER_EXPERIMENT: usize = CUSTOM_OUTCOMES_MAX + 24;
 /// Maximum number of pairs of offer and outcome type kept for a customer in one experiment.
 /// Further outcomes are kept without their offer.
 pub const REACTIONS_PER_EXPERIMENT: usize = 512;
+/// Maximum number of orders that only web pages have reported, for one profile and day.
+pub const PAGE_ORDERS_PER_DAY: usize = 10;
+/// Maximum number of event types in the setting `purchaseEvents`.
+pub const PURCHASE_EVENTS_MAX: usize = 32;
 /// Maximum number of uplift counters (model, offer, stratum) of one tenant in a shard.
 /// They are never freed, and nodes exchange all of them.
 pub const STRATA_PER_TENANT: usize = 8_192;

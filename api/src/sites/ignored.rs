@@ -44,6 +44,9 @@ impl Visit {
         if let Some(limit) = ignored_by {
             let remedy = match limit {
                 ValueLimit::MaxValue => "it is not from 0 to the event's maxValue; if it is real, raise maxValue",
+                ValueLimit::OrdersPerDay => {
+                    "its sender has too many orders today; if it is real, send it from a server"
+                }
                 ValueLimit::CapShare => {
                     "its outcome exceeds the caller's share of a cap; if it is real, raise capPercentPerAddress or capPercentAnonymous"
                 }

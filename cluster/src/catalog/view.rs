@@ -31,7 +31,7 @@ pub struct TenantView {
     pub catalog: Arc<TenantCatalog>,
     /// The catalog, compiled for deciding.
     pub snapshot: Arc<Snapshot>,
-    /// True if a site lists shop events. They name no decision, so they need every proposition in the profile.
+    /// True if the settings ask for it, or if a site lists shop events, which name no decision.
     pub(crate) keeps_propositions: bool,
 }
 
@@ -44,7 +44,9 @@ impl TenantView {
         catalog: Arc<TenantCatalog>,
         snapshot: Arc<Snapshot>,
     ) -> Self {
-        let keeps_propositions = catalog.sites().iter().any(|site| site.body.tracks_shop_events());
+        let settings = catalog.settings();
+        let keeps_propositions =
+            settings.keep_propositions || catalog.sites().iter().any(|site| site.body.tracks_shop_events(settings));
         TenantView { tenant, number, revision, catalog, snapshot, keeps_propositions }
     }
 

@@ -1,6 +1,7 @@
 //! The results of experiments, summed over all shards.
 
 use proffer_engine::keys::TenantId;
+use proffer_engine::profile::records::dropped::Drops;
 use proffer_engine::profile::tallies::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::tallies::phases::Contest;
 use tokio::time::Instant;
@@ -26,10 +27,10 @@ impl Handle {
         contest: Option<Contest>,
         deadline: Instant,
     ) -> Result<ExperimentReport, Error> {
-        self.known(tenant)?;
+        let drops = Box::new(Drops::of(&self.known(tenant)?.catalog));
         let now = Instant::now();
         let patience = now + deadline.saturating_duration_since(now) * 4 / 5;
-        let scan = Scan::Experiment { tenant: tenant.clone(), experiment, slice, contest };
+        let scan = Scan::Experiment { tenant: tenant.clone(), experiment, slice, contest, drops };
 
         let mut report = ExperimentReport::default();
         for (shard, answer) in self.scan_all(scan, patience).await {

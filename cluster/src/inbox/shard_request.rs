@@ -18,6 +18,7 @@ use proffer_engine::profile::command::redemption::{CodeCall, Shortage, Verdict};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{ProfileTransfer, ShardOp};
 use proffer_engine::profile::records::LogOffset;
+use proffer_engine::profile::records::dropped::Drops;
 use proffer_engine::profile::records::report::ReportPage;
 use proffer_engine::profile::records::state::Spools;
 use proffer_engine::profile::slots::{Share, Slot, Slots};
@@ -292,7 +293,7 @@ pub(crate) enum Scan {
     /// Lists a page of the tenant's customers.
     Customers { tenant: TenantId, segment: Option<String>, include_visitors: bool },
     /// Sums the results of an experiment, or of a slice of it. `contest` compares a challenger model with the rest.
-    Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, contest: Option<Contest> },
+    Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, contest: Option<Contest>, drops: Box<Drops> },
     /// Counts the value types of each attribute, for a page of attribute names that sort after `after`.
     Attributes { tenant: TenantId, after: String },
     /// Lists a page of all tenants' customer erasures at or after `since`.

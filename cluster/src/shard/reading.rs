@@ -206,8 +206,8 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan, views: &InForce, is_wante
             let (customers, next) = state.customers_of(&tenant, segment.as_deref(), include_visitors, CUSTOMERS_PAGE);
             ShardAnswer::Customers(customers, next)
         }
-        Scan::Experiment { tenant, experiment, slice, contest } => {
-            ShardAnswer::Experiment(state.experiment(&tenant, experiment, slice, contest))
+        Scan::Experiment { tenant, experiment, slice, contest, drops } => {
+            ShardAnswer::Experiment(state.experiment(&tenant, experiment, slice, contest, &drops))
         }
         Scan::Attributes { tenant, after } => {
             ShardAnswer::Attributes(state.count_attributes(&tenant, &after, ATTRIBUTES_PAGE))

@@ -213,7 +213,14 @@ impl ShardLeader {
         let proposition = request.proposition.zip(request.decided_at).map(|((decision, rank), decided_at)| {
             let answerable_until = decided_at.plus_ms(window_ms);
             let evidence = request.evidence && !may_be_replay;
-            planning::Proposed { decision, rank, decided_at, answerable_until, evidence }
+            planning::Proposed {
+                decision,
+                rank,
+                decided_at,
+                decision_currency: request.decision_currency,
+                answerable_until,
+                evidence,
+            }
         });
         let planned = planning::RespondRequest {
             tenant: request.tenant.clone(),

@@ -33,7 +33,10 @@ const GROUPS = {
   category: ["Category", "categoryName", "categoryId"],
   creative: ["Creative", "creativeName", "creativeId"],
   placement: ["Placement", "placement", "placementId"],
+  source: ["Source", "source", "source"],
 };
+/** @type {Record<string, string>} */
+const SOURCES = { server: "Servers", token: "Signed-in pages", anonymous: "Anonymous pages" };
 const ROWS_SHOWN = 500;
 const DAYS_MAX = 460;
 
@@ -92,8 +95,17 @@ function trend(now, before) {
   );
 }
 
+/** @param {Api["ReportRow"][]} rows */
+function ignoredNote(rows) {
+  const sum = rows.flatMap((row) => Object.values(row.ignoredValue)).reduce((sum, value) => sum + value, 0);
+  return sum > 0 && notice("warn", p(`The revenue leaves out ${number(sum)} that pages reported beyond a limit. The CSV file names the limit.`));
+}
+
 /** @param {Api["OfferReport"]} report */
-const caveats = ({ incompleteDays, keptFrom }) => [
+const caveats = ({ items, notes, droppedDays, incompleteDays, keptFrom }) => [
+  notes.map((note) => notice("warn", p(note))),
+  ignoredNote(items),
+  droppedDays.length > 0 && notice("", p(`An admin has dropped some records of ${all(droppedDays.map((date) => day(date)))}.`)),
   incompleteDays.length > 0 &&
     notice("warn", p(`Records may be missing on ${all(incompleteDays.map((date) => day(date)))}, because a server was down.`)),
   keptFrom && notice("warn", p(`Results are kept from ${day(keptFrom)} on.`)),
@@ -171,12 +183,15 @@ export async function breakdown(view, period, groups, limit = ROWS_SHOWN) {
   const [[{ items }, before], currency] = await Promise.all([bothPeriods(view, period, groups.join()), currencySuffix(view)]);
   if (!items.length) return empty("No results in this period", hint("Results appear as soon as a channel asks for offers."));
   const keyOf = (/** @type {Row} */ row, shift = 0) =>
-    groups.map((group) => (group === "day" ? plusDays(row.day ?? "", shift) : row[GROUPS[group][2]])).join();
+    groups.map((group) => (group === "day" ? plusDays(row.day ?? "", shift) : row[GROUPS[group][2]])).join() + (row.siteId ?? "");
   const earlier = new Map(before.items.map((row) => [keyOf(row, lengthOf(period)), row.impressions]));
   /** @type {(group: string) => import("../lib/list.js").Column<Row>} */
   const groupColumn = (group) => {
     const [title, name] = GROUPS[group];
-    const text = (/** @type {Row} */ row) => String(row[name] ?? (row[GROUPS[group][2]] ? "(deleted)" : "(none)"));
+    const text = (/** @type {Row} */ row) =>
+      group === "source"
+        ? SOURCES[row.source ?? ""] + (row.siteId ? ` of ${row.siteName ?? "a deleted site"}` : "")
+        : String(row[name] ?? (row[GROUPS[group][2]] ? "(deleted)" : "(none)"));
     const cell = (/** @type {Row} */ row) =>
       group === "day"
         ? h("time", {}, day(text(row)))

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
     use crate::keys::{Micros, OfferKey, OutcomeKey};
     use crate::limits::EXPERIMENT_REVENUE_MAX;
-    use crate::profile::tallies::experiments::{ExperimentId, Opened, Participation, Reaction, Slice};
+    use crate::profile::tallies::experiments::{ExperimentId, Opened, PackedOrigin, Participation, Reaction, Slice};
     use crate::profile::tallies::phases::Phase;
     use crate::time::Timestamp;
 
@@ -150,8 +150,9 @@ mod tests {
 
     fn customer(control: bool, reactions: &[(u16, bool, i64)]) -> Participation {
         let of = |(outcome, positive, value): &(u16, bool, i64)| Reaction {
-            offer: Some(OfferKey(u32::from(*outcome))),
+            offer: OfferKey(u32::from(*outcome)),
             outcome: OutcomeKey(*outcome),
+            origin: PackedOrigin::UNKNOWN,
             positive: *positive,
             times: 1,
             value: Micros(*value),
@@ -167,6 +168,8 @@ mod tests {
             moved: false,
             stratum: None,
             source: Default::default(),
+            currencies: Default::default(),
+            currency: None,
             windows,
             reactions,
         }

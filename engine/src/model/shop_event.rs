@@ -1,5 +1,21 @@
 //! The events of Segment's e-commerce specification that report outcomes, orders and refunds.
 
+use crate::model::settings::Settings;
+
+impl Settings {
+    /// Returns true if an event of this type says that its order was placed. Other events only mention their order.
+    pub fn is_purchase(&self, name: &str) -> bool {
+        let is_standard = ["purchase", "conversion"].into_iter().any(|word| letters(name).eq(word.chars()));
+        is_standard || self.shop_event(name) == Some(ShopEvent::Completed)
+    }
+
+    /// Like [`ShopEvent::of`], but each of the `purchaseEvents` stands for Order Completed.
+    pub fn shop_event(&self, name: &str) -> Option<ShopEvent> {
+        let is_listed = self.purchase_events.iter().any(|listed| letters(listed).eq(letters(name)));
+        ShopEvent::of(name).or(is_listed.then_some(ShopEvent::Completed))
+    }
+}
+
 /// An event with a meaning beyond behavioral metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShopEvent {

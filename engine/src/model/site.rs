@@ -1,8 +1,7 @@
 //! Sites: what a browser may call without an API key (docs/adr/0051).
 
 use crate::fields::record::{choice, record};
-use crate::model::settings::{DayRange, DroppedDays};
-use crate::model::shop_event::ShopEvent;
+use crate::model::settings::{DayRange, DroppedDays, Settings};
 use crate::model::{Ref, Status};
 
 record! {
@@ -132,8 +131,8 @@ record! {
 
 impl Site {
     /// Returns true if the site's pages may send shop events, such as Promotion Viewed or Order Completed.
-    pub fn tracks_shop_events(&self) -> bool {
-        self.tracked_events.iter().any(|tracked| ShopEvent::of(&tracked.event).is_some())
+    pub fn tracks_shop_events(&self, settings: &Settings) -> bool {
+        self.tracked_events.iter().any(|tracked| settings.shop_event(&tracked.event).is_some())
     }
 
     /// Returns true if the site allows `origin`, the value of a request's `Origin` header. O(origins).

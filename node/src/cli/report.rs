@@ -159,6 +159,7 @@ fn explain_ignored_values(rows: &[Row<'_>]) -> Vec<String> {
     let lines = [
         line(|values| values.max_value, "outside the range of an event's maxValue"),
         line(|values| values.cap_share, "beyond their share of a cap (capPercentPerAddress or capPercentAnonymous)"),
+        line(|values| values.orders_per_day, "beyond the daily limit of orders for one person"),
     ];
     lines.into_iter().flatten().collect()
 }

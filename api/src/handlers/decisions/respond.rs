@@ -9,6 +9,7 @@ use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT, REDEMPTION};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut, PlacementKey};
 use proffer_engine::model::settings::Sentiment;
+use proffer_engine::model::settings::currency::Currency;
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::{DecisionId, Release as ReleaseRequest};
 use proffer_engine::time::Timestamp;
@@ -16,7 +17,7 @@ use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::orders::{MissingOrder, Reported, refuse_null_refund};
+use crate::handlers::decisions::orders::{MissingOrder, Reported, lacks_currency, refuse_null_refund, stored_currency};
 use crate::limits::{CONVERSION_VALUE_MAX, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
 use crate::response::json_ok;
@@ -81,9 +82,23 @@ pub(crate) async fn read(ctx: &RequestContext, body: &Respond, key: &str) -> Res
     // Another node may have decided under a revision that this one lacks. After a forced recovery, it may never come.
     let revision = token.as_ref().map_or(ctx.view.revision, |token| token.revision);
     let newer = ctx.handle().view_since(&ctx.view, revision, Instant::now() + REVISION_WAIT).await;
-    let request = outcome(ctx, &newer.as_ref().unwrap_or(&ctx.view).catalog, body, key, token.as_ref(), customer);
-    // A node that lags may not know a name yet. The client has to try again, and must not drop the outcome.
-    request.map_err(|problem| newer.err().map_or(problem, Problem::from))
+    let catalog = &newer.as_ref().unwrap_or(&ctx.view).catalog;
+    let resolve = |currency, customer| {
+        // A node that lags may not know a name yet. The client has to try again, and must not drop the outcome.
+        outcome(ctx, catalog, body, key, token.as_ref(), currency, customer)
+            .map_err(|problem| newer.clone().err().map_or(problem, Problem::from))
+    };
+
+    let request = resolve(token.as_ref().and_then(|token| token.currency), customer)?;
+    let details = body.outcome_details.as_ref().and_then(Value::as_map);
+    if token.is_some() || !lacks_currency(ctx, request.value, body.currency, details) {
+        return Ok(request);
+    }
+
+    // A purchase may follow an offer on any channel.
+    let channel = if request.order.is_some() { ChannelKey::NONE } else { request.channel };
+    let currency = stored_currency(ctx, &request.customer, Some(request.offer), channel).await?;
+    resolve(currency, request.customer)
 }
 
 /// The offer, creative, channel and placement that an outcome refers to.
@@ -105,6 +120,7 @@ fn outcome(
     body: &Respond,
     key: &str,
     token: Option<&Token>,
+    decision_currency: Option<Currency>,
     customer: CustomerId,
 ) -> Result<RespondRequest, Problem> {
     let mut faults = Faults::new();
@@ -130,7 +146,7 @@ fn outcome(
     let reported = Reported {
         value: ("conversionValue", body.conversion_value, CONVERSION_VALUE_MAX),
         currency: body.currency,
-        decision_currency: token.and_then(|token| token.currency),
+        decision_currency,
         order_id: body.order_id.as_ref(),
         refund_id: body.refund_id.as_ref(),
         details: ("outcomeDetails", body.outcome_details.as_ref().and_then(Value::as_map)),
@@ -161,6 +177,7 @@ fn outcome(
         customer,
         proposition: shown.proposition,
         decided_at,
+        decision_currency,
         offer: shown.offer,
         creative: shown.creative,
         channel: shown.channel,

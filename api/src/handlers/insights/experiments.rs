@@ -20,6 +20,7 @@ use proffer_engine::profile::tallies::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::tallies::phases::{Contest, Phase};
 
 use super::number;
+use super::reports::currency_note;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::lookup::{key_named, offer_in_query};
 use crate::limits::LOST_RETRY_AFTER_MS;
@@ -224,7 +225,13 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
         None => holdouts.map(Phase::of).collect(),
     };
     let filters = Filters { offer: offer.and_then(|offer| catalog.offers().id_of(offer)), outcome, model, current };
-    Ok(json_ok(&answer(key, filters, flows, &report)))
+    let mut results = answer(key, filters, flows, &report);
+
+    let phases = || report.tally.0.values();
+    if phases().any(|phase| phase.arms.treatment.revenue != 0 || phase.arms.control.revenue != 0) {
+        results.notes.extend(currency_note(catalog.settings(), phases().map(|phase| phase.currencies)));
+    }
+    Ok(json_ok(&results))
 }
 
 /// Returns an error if the experiment is unknown: no flow was published with it, and no customer is enrolled.
@@ -509,7 +516,10 @@ mod tests {
     fn report(treated: u64, held: u64, unreachable: Vec<ShardId>) -> ExperimentReport {
         let arm = |customers| ArmTally { customers, converted: customers / 10, ..ArmTally::default() };
         let arms = ExperimentTally { treatment: arm(treated), control: arm(held) };
-        let phase = (Phase(1_000), PhaseTally { arms, first: Timestamp(0), last: Timestamp(0) });
+        let phase = (
+            Phase(1_000),
+            PhaseTally { arms, first: Timestamp(0), last: Timestamp(0), currencies: Default::default() },
+        );
         ExperimentReport {
             tally: PhasedTally((treated + held > 0).then_some(phase).into_iter().collect()),
             unreachable,

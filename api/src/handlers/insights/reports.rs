@@ -10,8 +10,8 @@ use axum::response::Response;
 use proffer_cluster::client::decision_log::reports::Report;
 use proffer_engine::keys::{Micros, SiteRowKey};
 use proffer_engine::limits::REPORT_DAYS;
-use proffer_engine::model::settings::SourceKind;
 use proffer_engine::model::settings::currency::Currencies;
+use proffer_engine::model::settings::{Settings, SourceKind};
 use proffer_engine::profile::records::report::{Grouping, ReportKey, ReportSums};
 use proffer_engine::profile::records::{Uncounted, ValueLimit};
 use proffer_engine::time::Day;
@@ -126,6 +126,8 @@ pub struct IgnoredValue {
     pub max_value: Number,
     /// The caller had used up its share of one of the offer's global caps.
     pub cap_share: Number,
+    /// Pages had reported too many orders for the person on that day.
+    pub orders_per_day: Number,
 }
 
 /// The number of outcomes that were not counted, by reason.
@@ -261,7 +263,7 @@ impl Table {
         let group = |is_grouped: bool, value: Option<&'a str>| is_grouped.then(|| value.map(text));
         let rate = |part: u64, whole: u64| (whole > 0).then(|| Number(part as f64 / whole as f64));
         let [repeat, over_cap, holdout, expired, bot, ignored] = sums.uncounted;
-        let [max_value, cap_share] = sums.ignored_value.map(|value| money(Micros(value)));
+        let [max_value, cap_share, orders_per_day] = sums.ignored_value.map(|value| money(Micros(value)));
 
         Row {
             day: by.day.then(|| Cow::from(&self.dates[day.since(rows[0].0.0) as usize])),
@@ -297,31 +299,15 @@ impl Table {
                 self.days.start() < complete_from || !incomplete_days.is_empty()
             },
             not_counted: NotCounted { repeat, over_cap, holdout, expired, bot, ignored },
-            ignored_value: IgnoredValue { max_value, cap_share },
+            ignored_value: IgnoredValue { max_value, cap_share, orders_per_day },
         }
     }
 
     /// Returns a note if the revenue may add up values of different currencies.
     fn currency_note(&self) -> Option<String> {
         let rows = || self.report.rows.iter().map(|(_, sums)| sums);
-        let own = self.report.view.catalog.settings().reporting_currency;
-        let first = own.map_or(Currencies::None, Currencies::One);
-        let currencies = rows().map(|sums| sums.currencies).fold(first, Currencies::with);
-        if currencies != Currencies::Several || rows().all(|sums| sums.revenue == 0) {
-            return None;
-        }
-
-        Some(match own {
-            None => {
-                "The decisions named several currencies, and the revenue adds up their values without converting them. \
-                     Set reportingCurrency and exchangeRates."
-                    .to_owned()
-            }
-            Some(own) => format!(
-                "Some decisions named another currency than {own}. A value that was sent without a currency counts as \
-                 {own}, unless it was sent to POST /respond with a recommendationId."
-            ),
-        })
+        let note = currency_note(self.report.view.catalog.settings(), rows().map(|sums| sums.currencies));
+        note.filter(|_| rows().any(|sums| sums.revenue != 0))
     }
 
     fn json(&self) -> Response {
@@ -359,10 +345,13 @@ impl Table {
         let mut header: String = groups.iter().filter(|(is_grouped, _)| *is_grouped).map(|(_, names)| *names).collect();
         header += SUM_COLUMNS;
         header.extend(Uncounted::ALL.iter().flat_map(|reason| [",notCounted.", reason.as_str()]));
-        header.extend(ValueLimit::ALL.iter().flat_map(|limit| [",ignoredValue.", limit.as_str()]).chain(["\n"]));
+        header.extend(ValueLimit::ALL.iter().flat_map(|limit| [",ignoredValue.", limit.as_str()]).chain([",notes\n"]));
 
         let mut writer = csv::WriterBuilder::new().has_headers(false).from_writer(header.into_bytes());
-        self.rows(without_formula).for_each(|row| writer.serialize(row).expect("all rows have the same columns"));
+        let mut note = self.currency_note();
+        for row in self.rows(without_formula) {
+            writer.serialize((row, note.take())).expect("all rows have the same columns");
+        }
         with_content_type(writer.into_inner().expect("memory can be written").into(), "text/csv; charset=utf-8")
     }
 }
@@ -371,6 +360,26 @@ impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.rows(|text| text.into()))
     }
+}
+
+/// Returns a note if the revenue of decisions that `named` these currencies may add up values of different ones.
+pub(super) fn currency_note(settings: &Settings, named: impl Iterator<Item = Currencies>) -> Option<String> {
+    let first = settings.reporting_currency.map_or(Currencies::None, Currencies::One);
+    if named.fold(first, Currencies::with) != Currencies::Several {
+        return None;
+    }
+
+    Some(match settings.reporting_currency {
+        None => {
+            "The decisions named several currencies, and the revenue adds up their values without converting them. \
+                 Set reportingCurrency and exchangeRates."
+                .to_owned()
+        }
+        Some(own) => format!(
+            "Some decisions named another currency than {own}. A value without a currency or a recommendationId counts \
+             as {own}, unless the customer's profile has its decision. Send the currency, or set keepPropositions."
+        ),
+    })
 }
 
 /// Puts an apostrophe before text that a spreadsheet would run as a formula.

@@ -17,8 +17,9 @@ use proffer_engine::profile::apply::visitors::VISITOR_PREFIX;
 use proffer_engine::profile::command::Idempotency;
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::records::{LogRecord, RecordBody, RejectedEvent};
-use proffer_engine::time::Timestamp;
+use proffer_engine::profile::ledger::contribution::OrderError;
+use proffer_engine::profile::records::{LogRecord, RecordBody, RejectedEvent, ValueLimit};
+use proffer_engine::time::{Day, Timestamp};
 use proffer_engine::value::Value;
 use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
@@ -375,21 +376,35 @@ impl Sender<'_> {
             return Err(Problem::invalid("/event", "is required"));
         }
 
-        let shop = ShopEvent::of(name);
+        let settings = ctx.view.catalog.settings();
+        let shop = settings.shop_event(name);
+        let order_id = ["order_id", "orderId"].into_iter().find_map(|name| properties.at(name).as_id());
+        let purchase = order_id.filter(|_| settings.is_purchase(name));
+
         let is_counted = warnings::of_event(&ctx.view.catalog, name).is_none();
-        if shop.is_none() && !is_counted {
+        if shop.is_none() && purchase.is_none() && !is_counted {
             return Ok(());
         }
 
         let person = self.subject(message)?;
         let kept = members(properties).filter(|(name, value)| fits(name) && is_short(value));
-        let mut body = order_fields(shop, properties, &message.id)?;
+        let mut body = order_fields(shop, properties, &message.id, self.page.map(|_| Day::of(at)))?;
+        let is_negative = body.iter().any(|(_, value)| value.as_number().is_some_and(|value| value < 0.0));
+        if let Some(id) = purchase.filter(|_| !is_negative) {
+            body.retain(|(name, _)| *name != "orderId");
+            body.push(("orderId", Value::Text(id)));
+        }
         body.extend([
             ("customerId", Value::Text(Arc::clone(&person.customer.0))),
             ("type", Value::text(name)),
             ("properties", Value::map(kept.map(|(name, value)| (name, value.clone())))),
         ]);
-        let event = EventRequest { at: Some(at), ..events::read(ctx, typed(&Value::map(body))?, &message.id)? };
+
+        let recommendation_id = properties.at("recommendationId").as_id().filter(|_| self.page.is_none());
+        let offer = if shop == Some(ShopEvent::Completed) { self.main_offer(properties) } else { None };
+        let promotion = events::Promotion { offer, recommendation_id };
+        let event = events::read(ctx, typed(&Value::map(body))?, &message.id, promotion).await?;
+        let event = EventRequest { at: Some(at), ..event };
 
         self.check_listed(message, &event, shop, &person)?;
         if !self.may_store(message, &person, at).await? {
@@ -399,7 +414,11 @@ impl Sender<'_> {
         if is_counted || event.order.is_some() {
             let call = self.call(&message.id, "event", &person).0;
             let is_excess = event.order.is_some() && self.page.is_some_and(|page| page.is_excess(&person));
-            ctx.handle().event(event.clone(), Call { is_excess, ..call }).await?;
+            let recorded = ctx.handle().event(event.clone(), Call { is_excess, ..call }).await;
+            if matches!(recorded, Err(Error::Order(OrderError::TooManyFromPages))) {
+                self.log_rejected_order(ValueLimit::OrdersPerDay, message, &event, &person);
+            }
+            recorded?;
         }
 
         match shop {
@@ -443,8 +462,9 @@ impl Sender<'_> {
             return Ok(());
         }
 
-        if shop == Some(ShopEvent::Completed) && !is_refund && page.take(Limited::Outcomes).is_some() {
-            self.log_rejected_order(page, message, event, person);
+        let is_purchase = self.ctx.view.catalog.settings().is_purchase(&event.event_type);
+        if is_purchase && event.order.is_some() && !is_refund && page.take(Limited::Outcomes).is_some() {
+            self.log_rejected_order(ValueLimit::MaxValue, message, event, person);
         }
 
         let found =

@@ -27,6 +27,7 @@ use crate::sites::tracking::messages::Sender;
 use crate::sites::visit::{Person, Visit};
 
 /// Returns the fields `value`, `orderId` and `refundId` of the body of `POST /events`, for any event.
+/// `day_of_page` is the day of the message, if a page has sent it.
 ///
 /// # Errors
 /// An amount is no number, or a refund lacks its order or its amount.
@@ -34,6 +35,7 @@ pub(super) fn order_fields(
     event: Option<ShopEvent>,
     properties: &Value,
     message_id: &Arc<str>,
+    day_of_page: Option<Day>,
 ) -> Result<Vec<(&'static str, Value)>, Problem> {
     let order_id = properties.at("order_id").as_id();
     let mut members = Vec::new();
@@ -65,7 +67,9 @@ pub(super) fn order_fields(
 
     if matches!(event, Some(ShopEvent::Completed | ShopEvent::Refunded | ShopEvent::Canceled)) {
         // Without an id, each offer of the order would get all of its revenue.
-        members.push(("orderId", Value::Text(order_id.unwrap_or_else(|| Arc::clone(message_id)))));
+        // A reloaded page sends a new message, so only the total tells its orders of one day apart.
+        let of_page = day_of_page.map(|day| Arc::from(format!("{} {}", day.date(), value.unwrap_or_default())));
+        members.push(("orderId", Value::Text(order_id.or(of_page).unwrap_or_else(|| Arc::clone(message_id)))));
     }
     members.extend(value.map(|value| ("value", Value::Number(value))));
     Ok(members)
@@ -176,12 +180,24 @@ impl Sender<'_> {
         key_named(self.ctx.view.catalog.offers(), &id).filter(|offer| self.may_claim(*offer))
     }
 
-    /// Logs a page's order that `maxValue` has rejected, under the offer that would have got its revenue, if any.
-    pub(super) fn log_rejected_order(self, page: &Visit, message: &Message, event: &EventRequest, person: &Person) {
+    /// Returns the offer that an order names, or else the first that it lists.
+    pub(super) fn main_offer(self, properties: &Value) -> Option<OfferKey> {
+        let listed =
+            || offers_of_order(&self.ctx.view.catalog, properties).into_iter().find(|offer| self.may_claim(*offer));
+        self.promoted_offer(properties).or_else(listed)
+    }
+
+    /// Logs a page's order that `limit` has rejected, under the offer that would have got its revenue, if any.
+    pub(super) fn log_rejected_order(
+        self,
+        limit: ValueLimit,
+        message: &Message,
+        event: &EventRequest,
+        person: &Person,
+    ) {
+        let Some(page) = self.page else { return };
         let view = &self.ctx.view;
-        let properties = message.json.at("properties");
-        let listed = || offers_of_order(&view.catalog, properties).into_iter().find(|offer| self.may_claim(*offer));
-        let offer = self.promoted_offer(properties).or_else(listed).unwrap_or(OfferKey::NONE);
+        let offer = self.main_offer(message.json.at("properties")).unwrap_or(OfferKey::NONE);
 
         let ignored = Ignored {
             source: page.trust(person),
@@ -196,7 +212,7 @@ impl Sender<'_> {
             proposition: None,
             uncounted: Some(Uncounted::Ignored),
             value: event.value,
-            limit: Some(ValueLimit::MaxValue),
+            limit: Some(limit),
         };
         page.log_ignored(ignored, (&person.customer.0, event.order.as_ref().map(|order| &order.id)));
     }
@@ -225,16 +241,19 @@ impl Sender<'_> {
             request.channel = key_named(catalog.channels(), channel).unwrap_or(ChannelKey::NONE);
         }
 
-        // A page can repeat an outcome at will, so its clicks and conversions count once for each offer and day.
-        let day = self.page.filter(|_| request.outcome != IMPRESSION).map(|_| Day::of(ctx.now()));
-        let id = day.map_or_else(|| message.id.to_string(), |day| format!("day {}", day.0));
+        // A page can repeat an outcome at will, so its clicks count once for each offer and day.
+        let id = match &request.order {
+            _ if self.page.is_none() || request.outcome == IMPRESSION => message.id.to_string(),
+            Some(order) => format!("order {}", order.id),
+            None => format!("day {}", Day::of(ctx.now()).0),
+        };
         let (call, key) = self.call(&id, &format!("{} {}", request.outcome, request.offer.0), person);
 
         let Some(page) = self.page else { return Ok(ctx.handle().respond(request, call).await.map(drop)?) };
         let profile = ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline).await?.profile;
         let history = profile.and_then(|profile| profile.interactions).unwrap_or_default();
 
-        // A page's mention without a decision would only use up its sender's share, and its key for the day.
+        // A page's mention without a decision would only use up its sender's share, and the order's key.
         let reach = page.reach(request.offer);
         let proposed = reach.latest_channel(history.offers.propositions());
         if !is_promoted && proposed.is_none() && !history.has_ghost(request.offer) {

@@ -13,6 +13,8 @@ const ANN: Customer = "ann";
 const LEAD: Customer = "lead";
 /// The only customer in the control arm.
 const CEM: Customer = "cem";
+/// Another id of Cem, which gets no decisions.
+const GUEST: Customer = "guest";
 
 /// Something that a history may contain.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -34,6 +36,8 @@ pub enum Feature {
     Redemptions,
     Merges,
     Holdout,
+    /// The held-out customer also orders under another id, which is merged.
+    HeldOutGuests,
     /// History lines with impressions, clicks and events.
     Imports,
     /// Any order of arrival in which each step follows the one that it needs.
@@ -75,6 +79,7 @@ pub const FEATURES: &[Feature] = &[
     Redemptions,
     Merges,
     Holdout,
+    HeldOutGuests,
     Imports,
     Shuffles,
     FullRefunds,
@@ -267,6 +272,13 @@ impl Generator<'_> {
             let claim = Some(Claim::Coupon(*self.choices.pick(&OFFERS)));
             let order = self.key();
             self.send(buyer, Route::Tracking, None, Fact::Order { order, amount, claim });
+        }
+        if customer == CEM && self.draws(HeldOutGuests) {
+            let order = self.key();
+            let report =
+                self.report(GUEST, needs, Fact::Order { order, amount, claim: Some(Claim::Named(offer, None)) });
+            self.refund(GUEST, offer, order, report);
+            self.send(CEM, Route::Api, None, Fact::Merge { from: GUEST });
         }
         if self.rarely_draws(OrdersAsEvents) {
             self.report(customer, Some(report), claiming(None));

@@ -1,5 +1,6 @@
 //! Cases from public reports by marketers and channel developers (docs/adr/0042), over HTTP.
 
+mod arrival;
 mod attribution;
 mod authoring;
 mod corrections;

@@ -55,6 +55,7 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
     text::check_range("evidenceDays", f64::from(settings.evidence_days), 1.0, max, faults);
     check_dropped_days(&settings.dropped_evidence, &settings.dropped_reports, faults);
     check_logged_attributes(&settings.logged_attributes, faults);
+    text::check_words("purchaseEvents", &settings.purchase_events, limits::PURCHASE_EVENTS_MAX, faults);
 
     // A field that a feature reads may be deleted later, and must not block other settings then.
     if let Some(setting) =

@@ -53,11 +53,15 @@ record! {
         pub routes: Vec<Route> => "routes" = Vec::new(),
         /// Custom outcome types, in addition to the ten built-in ones.
         pub outcomes: Vec<CustomOutcome> => "outcomes" = Vec::new(),
+        /// The shop's own event types that report a purchase, in addition to Order Completed, `purchase` and `conversion`.
+        pub purchase_events: Vec<String> => "purchaseEvents" = Vec::new(),
+        /// If true, each decision writes its propositions to the profile, so that any outcome or order can join them.
+        pub keep_propositions: bool => "keepPropositions" = false,
         /// Days for which evidence for learning is kept, today included, 1–800. Older evidence is deleted.
         pub evidence_days: u32 => "evidenceDays" = EVIDENCE_DAYS_DEFAULT,
         /// Date ranges whose evidence is excluded from learning and experiments. Remove a range to include it again.
         pub dropped_evidence: Vec<DayRange> => "droppedEvidence" = Vec::new(),
-        /// Date ranges that reports leave out, for all sources or for one kind. Remove a range to include it again.
+        /// Date ranges that reports and the outcomes of experiments leave out, for all sources or for one kind. Remove a range to include it again.
         pub dropped_reports: Vec<DroppedDays> => "droppedReports" = Vec::new(),
         /// Percentage of decisions that are traced without being requested, 0–100.
         pub trace_percent: TracePercent => "tracePercent" = TracePercent(0.0),

@@ -84,6 +84,11 @@ impl<L: StateReader> Draft<'_, L> {
         let mut surplus = Vec::new();
         let mut seen = BTreeMap::<CapKey, usize>::new();
         order.units.sort_dyn_by_key(|unit| (unit.state, unit.at));
+
+        let withheld: Vec<Unit> = order.units.iter().copied().filter(|unit| unit.is_withheld(order)).collect();
+        order.units.retain(|unit| !withheld.contains(unit));
+        surplus.extend(withheld.into_iter().filter(|unit| unit.state == UnitState::Taken));
+
         order.units.retain_mut(|unit| {
             let number = *seen.entry(unit.cap).and_modify(|count| *count += 1).or_insert(1);
             let needed = match unit.account {
@@ -218,6 +223,15 @@ impl InteractionHistory {
 }
 
 impl Unit {
+    /// Returns true if each claim that could need the unit is withheld. Global caps see only live claims.
+    fn is_withheld(&self, order: &OrderFacts) -> bool {
+        let seen =
+            order.reports().filter(|report| report.is_live() || matches!(self.account, TakeAccount::Profile { .. }));
+        let mut claims = seen.filter_map(|report| report.claim).filter(|claim| claim.shown.offer == self.offer);
+        order.withheld.iter().any(|known| known.claim.shown.offer == self.offer)
+            && claims.all(|claim| claim.is_withheld())
+    }
+
     /// Returns true if this unit of an earlier order lies in the same period of the same cap as the one that is `lacking`.
     fn can_replace(&self, lacking: &Unit) -> bool {
         let is_same_period = match (self.account, lacking.account) {
@@ -259,8 +273,19 @@ fn report_changes(before: &[Contribution], after: &Contribution, day: Day) -> Ve
         *revenue = revenue.saturating_add(line.revenue.0.saturating_mul(sign));
     }
 
+    let unlinked =
+        |Line { claim, refund, .. }: &Line| (*refund, claim.shown, claim.outcome, claim.uncounted, claim.origin);
     let mut records = Vec::new();
-    for (line, count, mut revenue) in changes.into_values() {
+    for &(line, mut count, mut revenue) in changes.values() {
+        // A count that cannot be withdrawn stays where it is when its link moves. Only its revenue follows.
+        let alike = changes.values().filter(|(other, ..)| unlinked(other) == unlinked(line));
+        if count > 0
+            && kind_of(line, -1) == OutcomeKind::Correction
+            && alike.map(|(_, count, _)| count).sum::<i64>() <= 0
+        {
+            count = 0;
+        }
+
         let Line { claim, value, client_time, .. } = *line;
         let mut record = LoggedOutcome::new(claim.origin, kind_of(line, count), claim.shown, claim.proposition);
         record.day = day;

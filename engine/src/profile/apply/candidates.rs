@@ -2,15 +2,18 @@
 //!
 //! Such a claim waits in the order's facts until the facts support it, whichever of them arrives last.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
+use crate::catalog::outcomes::CONVERSION;
 use crate::keys::{Micros, OfferKey};
 use crate::profile::apply::Responded;
 use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::Trust;
+use crate::profile::command::{CapTake, CountEvent};
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, OrderFacts, Source};
-use crate::profile::ledger::offer_facts::{Implied, OutcomeFact};
+use crate::profile::ledger::offer_facts::{Implied, OutcomeFact, PropositionFact};
 use crate::profile::records::{Origin, Uncounted};
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::{Exposure, Profile};
@@ -38,23 +41,93 @@ impl<L: StateReader> Draft<'_, L> {
         };
 
         let supported: Vec<Candidate> = order.candidates.extract_if(.., is_supported).collect();
-        supported.into_iter().filter_map(|candidate| self.accept(id, profile, order, candidate, at)).collect()
+        let accept = |mut candidate: Candidate| {
+            let known = order.strengthen_claim(&candidate.claim);
+            if known.map_or_else(|| profile.was_withheld(candidate.claim.shown.offer, at), |known| known.is_withheld())
+            {
+                candidate.claim.uncounted = Some(Uncounted::Holdout);
+            }
+            if known.is_none() && candidate.claim.is_withheld() {
+                order.add_withheld(candidate.clone());
+            }
+            self.accept(id, profile, order, candidate, known)
+        };
+        supported.into_iter().filter_map(accept).collect()
     }
 
+    /// Decides again which of the order's offers a holdout had withheld, with the facts of both merged profiles.
+    /// Returns the money that each claim that counts now has cost its budget.
+    pub(super) fn review_holdouts(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        order: &mut OrderFacts,
+    ) -> Vec<(Claim, Micros)> {
+        let Some(at) = order.received_at else { return Vec::new() };
+        let counted = order.live_claims().filter(|claim| !claim.is_withheld());
+        for offer in counted.map(|claim| claim.shown.offer).collect::<BTreeSet<_>>() {
+            if profile.was_withheld(offer, at) {
+                self.withhold(id, profile, order, offer);
+            }
+        }
+
+        let has_met = |candidate: &mut Candidate| {
+            !profile.was_withheld(candidate.claim.shown.offer, at)
+                && profile.knows(candidate.outcome(0, at), candidate.claim.origin.source)
+        };
+        let met: Vec<Candidate> = order.withheld.extract_if(.., has_met).collect();
+        let accept = |mut candidate: Candidate| {
+            candidate.claim.uncounted = None;
+            let known = order.strengthen_claim(&candidate.claim).filter(|known| !known.is_withheld());
+            self.accept(id, profile, order, candidate, known)
+        };
+        met.into_iter().filter_map(accept).collect()
+    }
+
+    /// Marks the order's conversion of `offer` as withheld, unless a named proposition or another outcome shows a contact.
+    fn withhold(&mut self, id: &ProfileId, profile: &mut Profile, order: &mut OrderFacts, offer: OfferKey) {
+        let is_own =
+            |outcome: &OutcomeFact| outcome.shown.offer == offer && outcome.order == NonZeroU64::new(order.hash);
+        let outcomes = profile.offer_facts().outcomes();
+        let Some(index) = outcomes.iter().position(is_own) else { return };
+        if outcomes.iter().any(|outcome| is_own(outcome) && (outcome.is_named || outcome.outcome != CONVERSION)) {
+            return;
+        }
+
+        let OutcomeFact { implied, until, .. } = self.remove_outcome(id, profile, index);
+        let units: BTreeMap<_, _> =
+            order.units.iter().filter(|unit| unit.offer == offer).map(|unit| (unit.cap, *unit)).collect();
+        let count_on = CountEvent::Outcome(CONVERSION);
+        let caps =
+            units.values().map(|unit| CapTake { cap: unit.cap, account: unit.account, count_on, expires_at: unit.at });
+
+        for report in order.facts.iter_mut().filter(|fact| fact.is_live() && fact.message.refund.is_none()) {
+            let Some(claim) = report.claim.as_mut().filter(|claim| claim.shown.offer == offer) else { continue };
+            *claim = Claim { uncounted: Some(Uncounted::Holdout), proposition: None, is_over_cap: false, ..*claim };
+
+            order.withheld.push(Candidate {
+                claim: *claim,
+                caps: caps.clone().chain(implied.iter().flat_map(|implied| implied.caps.clone())).collect(),
+                message: report.message.clone(),
+                kept_caps: units.values().filter(|unit| unit.is_kept).map(|unit| unit.cap).collect(),
+                feeds: report.feeds.iter().chain(implied.iter().flat_map(|implied| &implied.feeds)).cloned().collect(),
+                until,
+            });
+        }
+    }
+
+    /// Turns a candidate into a report. `known` is the claim that it repeats.
     fn accept(
         &mut self,
         id: &ProfileId,
         profile: &mut Profile,
         order: &mut OrderFacts,
         candidate: Candidate,
-        at: Timestamp,
+        known: Option<Claim>,
     ) -> Option<(Claim, Micros)> {
+        let at = order.received_at?;
         let mut claim = Claim { origin: Origin { day: self.day, ..candidate.claim.origin }, ..candidate.claim };
         let offer = claim.shown.offer;
-        let known = order.strengthen_claim(&claim);
-        if known.map_or_else(|| profile.was_withheld(offer, at), |known| known.is_withheld()) {
-            claim.uncounted = Some(Uncounted::Holdout);
-        }
 
         let mut answer = Responded::default();
         let is_open = known.is_none() || profile.offer_facts().has_order(offer, order.hash);
@@ -65,7 +138,7 @@ impl<L: StateReader> Draft<'_, L> {
             // A code may come from a flyer or a friend, so its order implies no impression.
             let mut outcome = candidate.outcome(order.hash, at);
             outcome.shown = claim.shown.at(at);
-            if claim.basis == Basis::Mention {
+            if !candidate.is_redemption() {
                 outcome.implied = Some(Implied::new(claim.origin, &candidate.caps, &candidate.feeds));
             }
 
@@ -104,7 +177,8 @@ impl<L: StateReader> Draft<'_, L> {
         let history = profile.interactions.as_deref();
         let waiting: Vec<OrderFacts> = history.into_iter().flat_map(|of| of.orders.waiting_since(seen_at)).collect();
 
-        for before in waiting {
+        let awaits_offer = |order: &OrderFacts| order.candidates.iter().any(|known| known.claim.shown.offer == offer);
+        for before in waiting.into_iter().filter(awaits_offer) {
             let mut after = before.clone();
             let spend = self.accept_candidates(id, profile, &mut after, Some(offer));
             if after != before {
@@ -127,6 +201,25 @@ impl Candidate {
 }
 
 impl Profile {
+    /// Returns true if a holdout had withheld the offer by time `at`, and the customer had not met it by then.
+    pub(crate) fn was_withheld(&self, offer: OfferKey, at: Timestamp) -> bool {
+        let mut ghosts = self.interactions.iter().flat_map(|history| &history.ghosts);
+        let Some(&(_, since)) = ghosts.find(|(ghost, since)| ghost.offer == offer && *since <= at) else {
+            return false;
+        };
+
+        let facts = self.offer_facts();
+        let is_earlier = |seen: &Exposure| seen.offer == offer && seen.at() <= at;
+        let is_current = |known: &PropositionFact| since < known.shown.at() || known.is_pending(at);
+        let is_proposed = facts.propositions().iter().any(|known| is_earlier(&known.shown) && is_current(known));
+
+        // An order under another id has implied an impression only because that id did not know of the holdout.
+        let orders = facts.outcomes_of(offer).filter(|known| known.order.is_some() && !known.is_named);
+        let implied = orders.filter(|known| since <= known.shown.at()).filter_map(OutcomeFact::booked);
+        let guessed = implied.filter(|booked| booked.is_in_profile && booked.at <= at).count();
+        !is_proposed && self.exposures.iter().filter(|seen| is_earlier(seen)).count() <= guessed
+    }
+
     /// Returns true if the customer has met the offer before the `outcome`. A page's own view proves nothing, so its
     /// claim needs a proposition.
     fn knows(&self, outcome: OutcomeFact, trust: Trust) -> bool {
@@ -136,7 +229,7 @@ impl Profile {
 
         // The impression that another order has implied is only a guess.
         let of_orders = facts.outcomes_of(offer).filter(|known| known.order.is_some());
-        let guessed: Vec<Timestamp> = of_orders.filter_map(|known| Some(known.booked()?.at)).collect();
+        let guessed: BTreeSet<Timestamp> = of_orders.filter_map(|known| Some(known.booked()?.at)).collect();
         let is_earlier = |seen: &Exposure| seen.offer == offer && seen.at() <= at;
         let has_met = self.exposures.iter().any(|seen| is_earlier(seen) && !guessed.contains(&seen.at()))
             || facts.outcomes().iter().any(|known| known.order.is_none() && is_earlier(&known.shown));

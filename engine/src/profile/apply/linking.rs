@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use crate::catalog::outcomes::{CONVERSION, IMPRESSION};
+use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, Micros, OfferKey, OutcomeKey};
 use crate::profile::apply::Responded;
 use crate::profile::apply::booking::Change;
@@ -61,6 +61,22 @@ impl<L: StateReader> Draft<'_, L> {
         self.relink(id, profile, offer, (before, Some(own)), answer)
     }
 
+    /// Removes an outcome with its implied impression, and books what that changes for the other outcomes of its offer.
+    pub(super) fn remove_outcome(&mut self, id: &ProfileId, profile: &mut Profile, index: usize) -> OutcomeFact {
+        let mut outcome = profile.offer_facts().outcomes()[index].clone();
+        let offer = outcome.shown.offer;
+        let before = labels(profile.offer_facts().outcomes_of(offer));
+
+        let mut spare = Vec::new();
+        self.withdraw(id, profile, &mut outcome, &mut spare);
+        self.return_spare(spare);
+
+        profile.interactions.get_or_insert_default().offers.change_outcomes(|list| _ = list.remove(index));
+        let joined = self.relink(id, profile, offer, (before, None), &mut Responded::default());
+        self.return_spare(joined.spare);
+        outcome
+    }
+
     /// Attributes the outcomes of each offer again, after a merge. O(offers · facts).
     pub(super) fn relink_all(&mut self, id: &ProfileId, profile: &mut Profile) {
         // Outcomes that name their proposition have not met any fact of the other profile, unless they have an order.
@@ -113,6 +129,10 @@ impl<L: StateReader> Draft<'_, L> {
         changed.sort_by_key(|(link, _)| link.implies_impression);
         let mut logged = BTreeSet::from_iter(joined.proposition.zip(own_type));
         for (link, outcome) in &mut changed {
+            if Some(link.index) != own && link.proposition != outcome.proposition() {
+                self.move_revenue(id, outcome, link.proposition);
+            }
+
             let is_confirmed = own_type == Some(IMPRESSION)
                 && joined.proposition.is_some()
                 && outcome.booked().is_some()
@@ -149,7 +169,19 @@ impl<L: StateReader> Draft<'_, L> {
         joined
     }
 
-    /// Moves the conversions of the orders whose links have changed, so that their revenue and refunds follow the label.
+    /// Moves the revenue of an outcome without an order to its new proposition.
+    fn move_revenue(&mut self, id: &ProfileId, outcome: &OutcomeFact, to: Option<PropositionId>) {
+        let Some(implied) = outcome.implied.as_ref().filter(|implied| implied.revenue.0 != 0) else { return };
+
+        let changes = [(outcome.proposition(), Micros(implied.revenue.0.saturating_neg())), (to, implied.revenue)];
+        let records = changes.map(|(proposition, revenue)| {
+            let record = LoggedOutcome::new(implied.origin, OutcomeKind::Correction, outcome.shown.into(), proposition);
+            LoggedOutcome { day: self.day, revenue, ..record }
+        });
+        self.log_outcomes(id, records.into(), Responded::default());
+    }
+
+    /// Moves the claims of the orders whose links have changed, so that their revenue and refunds follow the label.
     pub(super) fn follow_links(&mut self, id: &ProfileId, profile: &mut Profile) {
         let mut changes = Vec::new();
         for before in std::mem::take(&mut self.moved_orders).into_iter().filter_map(|hash| profile.order(hash)) {
@@ -157,9 +189,10 @@ impl<L: StateReader> Draft<'_, L> {
             let live = after.facts.iter_mut().filter(|fact| fact.is_live() && fact.message.refund.is_none());
             let claims = live.filter_map(|report| report.claim.as_mut());
 
-            for claim in claims.filter(|claim| claim.outcome == CONVERSION && claim.uncounted.is_none()) {
+            for claim in claims.filter(|claim| !claim.is_withheld()) {
                 let mut of_offer = profile.offer_facts().outcomes_of(claim.shown.offer);
-                let own = of_offer.find(|own| own.order == NonZeroU64::new(before.hash) && own.outcome == CONVERSION);
+                let own =
+                    of_offer.find(|own| own.order == NonZeroU64::new(before.hash) && own.outcome == claim.outcome);
                 claim.proposition = own.map_or(claim.proposition, OutcomeFact::proposition);
             }
 

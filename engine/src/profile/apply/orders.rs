@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::catalog::outcomes::{CONVERSION, REDEMPTION};
 use crate::keys::{CapKey, Micros};
-use crate::limits::FACTS_PER_ORDER;
+use crate::limits::{FACTS_PER_ORDER, PAGE_ORDERS_PER_DAY};
 use crate::model::settings::Sentiment;
 use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::Draft;
@@ -27,6 +27,8 @@ use crate::time::{Day, Timestamp};
 pub(super) struct Cost {
     pub(super) units: Vec<Unit>,
     pub(super) spend: Micros,
+    /// The plan of a withheld claim, with the caps that would count it.
+    withheld: Option<Candidate>,
 }
 
 /// The result of adding a fact.
@@ -62,6 +64,7 @@ impl<L: StateReader> Draft<'_, L> {
         after.promise = after.promise.or_else(|| order.promise.clone());
         after.add(fact.clone());
         after.units.extend(cost.units);
+        cost.withheld.into_iter().for_each(|candidate| after.add_withheld(candidate));
 
         let is_crowded = after.facts.iter().filter(|known| known.source == fact.source).count() > FACTS_PER_ORDER;
         if is_crowded && after.facts.len() > before.facts.len() {
@@ -69,6 +72,14 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         if fact.is_live() && fact.is_outcome() && !order.is_refund() && !after.is_redemption() {
+            // A page can invent orders at will.
+            if fact.source.is_page()
+                && before.received_at.is_none()
+                && history.page_orders_on(self.day) >= PAGE_ORDERS_PER_DAY
+            {
+                return Err(OrderError::TooManyFromPages);
+            }
+
             after.received_at.get_or_insert(self.now());
             order.candidates.iter().for_each(|candidate| after.add_candidate(candidate.clone()));
             self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);
@@ -136,17 +147,12 @@ impl<L: StateReader> Draft<'_, L> {
         let origin = |order: &OrderFacts| order.leading_report().map(|first| (first.source, first.at));
         let Some((source, at)) = origin(after) else { return };
 
+        if origin(before).is_none_or(|(known, _)| known != source) {
+            after.origin = self.origin();
+            after.is_excess = is_excess;
+        }
         if origin(before) != Some((source, at)) {
             after.experiments = history.experiments.open_at(at, Provenance { trust: self.trust, is_excess });
-
-            // A page can invent orders at will, so experiments count one a day.
-            let is_rival = |other: OrderFacts| {
-                let is_same_day = origin(&other).is_some_and(|(by, time)| by.is_page() && Day::of(time) == Day::of(at));
-                is_same_day && other.hash != after.hash && !other.experiments.is_empty()
-            };
-            if source.is_page() && !after.experiments.is_empty() && history.orders.iter().any(is_rival) {
-                after.experiments.clear();
-            }
         }
 
         let offer = report.claim.map(|claim| claim.shown.offer);
@@ -236,7 +242,9 @@ impl<L: StateReader> Draft<'_, L> {
         answer.repeat = known.live_claims().any(is_same) || is_repeat(profile, respond) && !has_sibling;
         if respond.withheld {
             claim.uncounted = Some(Uncounted::Holdout);
-            return Ok(Cost::default());
+            let is_open = !order.names_ghost && !answer.repeat && respond.outcome != REDEMPTION;
+            let withheld = is_open.then(|| Candidate::new(respond, order, Basis::Named, self.trust));
+            return Ok(Cost { withheld, ..Cost::default() });
         }
 
         // A code may come from a flyer or a friend, so its redemption joins no proposition and implies no impression.
@@ -297,7 +305,7 @@ impl<L: StateReader> Draft<'_, L> {
                 state: if account.is_some() { UnitState::Taken } else { UnitState::Refused },
             }
         });
-        Cost { units: units.collect(), spend: charge.spend }
+        Cost { units: units.collect(), spend: charge.spend, withheld: None }
     }
 
     /// Records an imported order or refund.
@@ -327,7 +335,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let fact = order.fact(Source::Import, at, record.claim, &record.feeds);
-        Ok(self.record_fact(id, profile, order, &fact, Cost { units, spend: Micros(0) })?)
+        Ok(self.record_fact(id, profile, order, &fact, Cost { units, ..Cost::default() })?)
     }
 
     /// Adds the orders of a merged profile, whose counters and outcomes `profile` already includes, and attributes the
@@ -347,12 +355,16 @@ impl<L: StateReader> Draft<'_, L> {
             let mut after = before.iter().cloned().reduce(|own, other| own.union(&other)).unwrap_or_default();
 
             // One id may have been enrolled, while the other has ordered.
-            let report = after.leading_report().filter(|report| !report.source.is_page() && !after.is_redemption());
+            let report = after.leading_report().filter(|_| !after.is_redemption());
             if let Some((report, experiments)) = report.zip(profile.experiments()) {
-                after.experiments = experiments.open_at(report.at, Provenance::default());
+                // An order that an experiment has counted has passed the limit of its address.
+                let is_excess = after.is_excess && after.experiments.is_empty();
+                after.experiments =
+                    experiments.open_at(report.at, Provenance { trust: after.origin.source, is_excess });
             }
 
-            let spend = self.accept_candidates(id, profile, &mut after, None);
+            let mut spend = self.accept_candidates(id, profile, &mut after, None);
+            spend.extend(self.review_holdouts(id, profile, &mut after));
             if after != before[0] || incoming.get(after.hash).is_some() {
                 changes.push(Change { before, after, spend });
             }
@@ -374,6 +386,11 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl InteractionHistory {
+    /// Counts the orders of a day that no server has confirmed. O(orders).
+    fn page_orders_on(&self, day: Day) -> usize {
+        self.orders.iter().filter(|order| order.origin.source != Trust::Key && order.origin.day == day).count()
+    }
+
     /// Returns the stored facts of the order with this `hash`, and a copy for the command to change.
     fn open_order(&self, order: &Order, hash: u64) -> (OrderFacts, OrderFacts) {
         let before = self.orders.get(hash).unwrap_or_default();

@@ -8,6 +8,7 @@ use crate::budget::message::AccountId;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, Micros, OfferKey, OptOut};
 use crate::model::settings::Sentiment;
+use crate::model::settings::currency::PackedCurrency;
 use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::linking::{Joined, Spare};
@@ -96,8 +97,8 @@ impl<L: StateReader> Draft<'_, L> {
 
         if respond.withheld || answer.repeat {
             logged.uncounted = Some(if respond.withheld { Uncounted::Holdout } else { Uncounted::Repeat });
-        } else if respond.outcome != IMPRESSION && respond.sentiment != Sentiment::Negative {
-            logged.revenue = respond.value.map_or(Micros(0), |value| value.value);
+        } else {
+            logged.revenue = respond.revenue();
         }
         self.log(id, RecordBody::Outcome(Box::new(LoggedOutcome { flags: answer, ..charge.on(logged) })));
 
@@ -165,7 +166,9 @@ impl<L: StateReader> Draft<'_, L> {
         // An impression that names its proposition keeps it, so later outcomes of that proposition never imply one.
         let mut fact = respond.fact(self.trust, at);
         if respond.outcome != IMPRESSION && !named_outcomes(profile, respond).any(|known| known.outcome == IMPRESSION) {
-            fact.implied = Some(Implied::new(self.origin(), &respond.counts, &respond.metrics.feeds));
+            let mut implied = Implied::new(self.origin(), &respond.counts, &respond.metrics.feeds);
+            Arc::make_mut(&mut implied).revenue = respond.revenue();
+            fact.implied = Some(implied);
         }
 
         let joined = self.add_outcome(id, profile, fact, answer);
@@ -276,6 +279,7 @@ impl<L: StateReader> Draft<'_, L> {
                 respond.offer,
                 (respond.outcome, positive),
                 respond.provenance,
+                self.origin(),
                 value,
                 now,
             );
@@ -380,11 +384,17 @@ impl Implied {
     pub(super) fn new(origin: Origin, caps: &[CapTake], feeds: &[Feed]) -> Arc<Self> {
         let caps = caps.iter().filter(|unit| unit.count_on == CountEvent::Impression).copied().collect();
         let feeds = feeds.iter().filter(|feed| feed.trigger != Trigger::Itself).cloned().collect();
-        Arc::new(Implied { origin, caps, feeds, booked: None })
+        Arc::new(Implied { origin, revenue: Micros(0), caps, feeds, booked: None })
     }
 }
 
 impl Respond {
+    /// Returns the revenue of the outcome itself. That of an order follows from the order's facts.
+    fn revenue(&self) -> Micros {
+        let earns = self.order.is_none() && self.outcome != IMPRESSION && self.sentiment != Sentiment::Negative;
+        self.value.filter(|_| earns).unwrap_or_default().value
+    }
+
     /// Returns the day of the decision.
     fn day(&self, now: Timestamp) -> Day {
         Day::of(self.decided_at.unwrap_or(now))
@@ -407,7 +417,8 @@ impl Respond {
     /// Returns the proposition that the outcome's token describes.
     fn named_proposition(&self, now: Timestamp) -> Option<PropositionFact> {
         let shown = self.dimensions().at(self.decided_at.map_or(now, |at| at.min(now)));
-        Some(PropositionFact::new(self.proposition?, shown, self.answerable_until.unwrap_or(now)))
+        let fact = PropositionFact::new(self.proposition?, shown, self.answerable_until.unwrap_or(now));
+        Some(PropositionFact { currency: PackedCurrency::new(self.decision_currency), ..fact })
     }
 
     /// Returns the outcome as a fact at time `at`, without its implied impression.

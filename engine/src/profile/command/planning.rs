@@ -8,7 +8,7 @@ use crate::catalog::outcomes::{CONVERSION, IMPRESSION, REDEMPTION};
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut, OutcomeKey, PlacementKey, TenantId};
 use crate::model::offer::{CapScope, CountOn, OfferKind};
-use crate::model::settings::currency::Amount;
+use crate::model::settings::currency::{Amount, Currency};
 use crate::model::settings::{GLOBAL_HOLDOUT, Sentiment};
 use crate::primitives::counting::cap_window;
 use crate::profile::command::measuring::feeds_of_conversion;
@@ -75,6 +75,8 @@ pub struct Proposed {
     pub rank: u16,
     /// Time of the decision.
     pub decided_at: Timestamp,
+    /// The currency that the request for that decision named.
+    pub decision_currency: Option<Currency>,
     /// The end of the window in which the proposition accepts outcomes.
     pub answerable_until: Timestamp,
     /// True if the proposition is used for learning. False for fallback, mandatory and withheld propositions.
@@ -93,7 +95,8 @@ pub fn plan_respond(
     let reported = (catalog.outcomes().word(request.outcome).unwrap_or_default(), Some(request.offer), request.value);
     // Each impression counts, also on the page of one order. An opt-out must not fail for lack of room for orders.
     let report = request.order.as_ref().filter(|_| request.outcome != IMPRESSION && request.opt_out.is_none());
-    let order = report.map(|report| Order::plan(catalog, report, reported, at.now));
+    let mut order = report.map(|report| Order::plan(catalog, report, reported, at.now));
+    order.iter_mut().for_each(|order| order.names_ghost = request.withheld);
 
     if let Some(profile) = profile {
         let known = order.as_ref().and_then(|order| profile.order(order.hash)).unwrap_or_default();
@@ -141,6 +144,7 @@ pub fn plan_respond(
         idempotency: request.idempotency,
         proposition: request.proposition.map(|of| (of.decision, of.rank)),
         decided_at: request.proposition.map(|of| of.decided_at),
+        decision_currency: request.proposition.and_then(|of| of.decision_currency),
         answerable_until: Some(request.proposition.map_or(window_end, |of| of.answerable_until)),
         offer: request.offer,
         creative: request.creative,
@@ -233,7 +237,8 @@ fn was_withheld(
             request.proposition.map_or(claim.shown.offer == request.offer, |proposed| proposed.decided_at >= report.at)
         })
     };
-    if order.reports().any(is_withheld) {
+    let is_counted = order.live_claims().any(|claim| claim.shown.offer == request.offer && !claim.is_withheld());
+    if !is_counted && order.reports().any(is_withheld) {
         return true;
     }
     let is_held_out_of_all = || {
@@ -289,8 +294,10 @@ impl Order {
         let until = now.plus_ms(catalog.quotas().history_ms());
 
         let is_positive = catalog.outcomes().get(name).is_some_and(|outcome| outcome.sentiment == Sentiment::Positive);
+        let is_purchase = offer.is_none() && catalog.settings().is_purchase(name);
         let refund = report.refund.clone();
-        let message = Message { name: name.to_owned(), is_positive, offer, amount, refund, ..Message::default() };
+        let message =
+            Message { name: name.to_owned(), is_positive, is_purchase, offer, amount, refund, ..Message::default() };
 
         let caps = offer.into_iter().flat_map(|offer| catalog.caps(offer));
         let kept_caps = caps.filter(|cap| !cap.return_on_refund).map(|cap| cap.cap).collect();
@@ -302,6 +309,7 @@ impl Order {
             kept_caps,
             is_excess: false,
             promise: None,
+            names_ghost: false,
             is_mention: report.is_mention && offer.is_some(),
             candidates: Vec::new(),
         })

@@ -5,10 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::catalog::outcomes::IMPRESSION;
+use crate::catalog::outcomes::{CONVERSION, IMPRESSION};
 use crate::keys::{ChannelKey, OfferKey};
+use crate::model::settings::currency::Currency;
 use crate::profile::ledger::offer_facts::{OfferFacts, OutcomeFact, PropositionFact, PropositionId};
-use crate::profile::state::Exposure;
+use crate::profile::records::Dimensions;
+use crate::profile::state::{Exposure, InteractionHistory};
+use crate::time::Timestamp;
 
 /// The attribution of one outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +53,27 @@ impl OfferFacts {
         let index = trial.add_outcome(outcome);
         let link = attribute(&trial, offer, &[]).into_iter().find(|link| link.index == index)?;
         self.proposition(offer, link.proposition?).copied()
+    }
+}
+
+impl InteractionHistory {
+    /// Returns the currency of a value that names neither a currency nor a decision: that of the proposition that it would
+    /// join on `channel`, or else the latest one. So the orders of a control group are converted like all others.
+    pub fn currency_for(&self, offer: Option<OfferKey>, channel: ChannelKey) -> Option<Currency> {
+        let last = self.offers.propositions().last().map_or(Timestamp(0), |last| last.shown.at());
+        let joined = offer.and_then(|offer| {
+            let shown = Dimensions { offer, channel, ..Dimensions::default() }.at(last.plus_ms(1));
+            let mut outcome = OutcomeFact::new(shown, CONVERSION, None, last);
+            outcome.is_bound = channel != ChannelKey::NONE;
+            self.offers.proposition_for(outcome)
+        });
+        if let Some(joined) = joined {
+            return joined.currency.get();
+        }
+
+        let of_experiments = self.experiments.participations().iter().map(|part| part.currency);
+        let of_propositions = self.offers.propositions().iter().rev().map(|known| known.currency.get());
+        of_experiments.chain(of_propositions).flatten().next()
     }
 }
 

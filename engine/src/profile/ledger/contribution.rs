@@ -8,13 +8,14 @@ use bincode::{Decode, Encode};
 use crate::catalog::outcomes::CONVERSION;
 use crate::collections::SortDyn;
 use crate::keys::{Micros, OutcomeKey};
+use crate::limits::PAGE_ORDERS_PER_DAY;
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::{Amount, Currency};
 use crate::profile::ledger::facts::{Basis, Claim, Fact, OrderFacts, RefundId, Source, largest};
-use crate::profile::records::Uncounted;
+use crate::profile::records::{Origin, Uncounted};
 use crate::profile::state::OutcomeRecord;
 use crate::profile::state::metrics::Feed;
-use crate::profile::tallies::experiments::{EVERY_OFFER, ExperimentId, Reaction};
+use crate::profile::tallies::experiments::{EVERY_OFFER, ExperimentId, PackedOrigin, Reaction};
 use crate::time::Timestamp;
 
 /// The reason why a report or a refund does not fit the customer's orders.
@@ -37,6 +38,11 @@ pub enum OrderError {
     /// The order has no room for the fact.
     #[error("already has 256 different reports and refunds; give each order its own id")]
     OrderFull,
+    /// Web pages have reported too many orders of this profile today.
+    #[error(
+        "is one more than the {PAGE_ORDERS_PER_DAY} orders that pages may report for one person and day; send it from a server"
+    )]
+    TooManyFromPages,
 }
 
 /// The counts of one order.
@@ -126,6 +132,12 @@ impl OrderFacts {
         let mut facts = self.facts.clone();
         facts.retain(|fact| !is_outranked(fact) && !is_ignored(fact) && !fact.message.is_copy);
 
+        // The conversion of a redemption is worth whatever its order is.
+        let is_of_code = |claim: Claim| matches!(claim.basis, Basis::Redemption(_));
+        for fact in facts.iter_mut().filter(|fact| fact.claim.is_some_and(is_of_code)) {
+            fact.message.amount = fact.message.amount.or(balance.amount);
+        }
+
         let total = balance.amount.unwrap_or_default();
         for amount in
             facts.iter_mut().filter(|fact| !fact.has_own_value()).filter_map(|fact| fact.message.amount.as_mut())
@@ -142,19 +154,24 @@ impl OrderFacts {
 pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
     let mut counts = Contribution::default();
     if !order.is_redemption() {
-        counts.add_purchase(order.facts.iter(), &order.experiments);
+        counts.add_purchase(order.facts.iter(), &order.experiments, order.origin);
         return counts;
     }
 
     // Each redemption was a discount of its own.
     for redemption in order.redemptions() {
-        counts.add_purchase(order.refunds_of(redemption).into_iter().chain([redemption]), &[]);
+        counts.add_purchase(order.refunds_of(redemption).into_iter().chain([redemption]), &[], order.origin);
     }
     counts
 }
 
 impl Contribution {
-    fn add_purchase<'a>(&mut self, facts: impl Iterator<Item = &'a Fact> + Clone, experiments: &[ExperimentId]) {
+    fn add_purchase<'a>(
+        &mut self,
+        facts: impl Iterator<Item = &'a Fact> + Clone,
+        experiments: &[ExperimentId],
+        origin: Origin,
+    ) {
         let all = Balance::of(facts.clone());
         self.metrics.extend(all.metrics());
         self.outcomes.extend(all.outcomes());
@@ -164,7 +181,7 @@ impl Contribution {
         let live = Balance::of(facts.filter(|fact| fact.is_live()));
         self.lines.extend(live.lines());
         self.global_units += usize::from(live.stands);
-        for reaction in live.reactions() {
+        for reaction in live.reactions(origin) {
             self.reactions.extend(experiments.iter().map(|experiment| (*experiment, reaction)));
         }
     }
@@ -204,6 +221,7 @@ impl<'a> Balance<'a> {
         // The value of another event may be a cart's, or a number of points. It stands in until a server reports the purchase.
         let purchases = reports.iter().copied().filter(|report| report.is_outcome() && !report.source.is_page());
         let amount = trusted_amount(purchases).or_else(|| trusted_amount(reports.iter().copied()));
+
         let left = amount.unwrap_or_default().original;
         let mut balance = Balance { stands: !reports.is_empty(), reports, amount, left, deductions: Vec::new() };
         balance.deduct(&refunds);
@@ -430,7 +448,7 @@ impl<'a> Balance<'a> {
 
     /// An experiment counts the order once for each outcome type, and its revenue once. A purchase event is a conversion.
     /// The offers do not matter, because a control group cannot name them.
-    fn reactions(&self) -> Vec<Reaction> {
+    fn reactions(&self, origin: Origin) -> Vec<Reaction> {
         let mut types = BTreeMap::<OutcomeKey, bool>::new();
         let mut earners = Vec::new();
         for report in self.reports.iter().filter(|report| report.is_outcome()) {
@@ -444,7 +462,7 @@ impl<'a> Balance<'a> {
         let net = self.net(self.revenue());
         let reaction = |(outcome, positive)| {
             let value = if earner == Some(outcome) { net } else { Micros(0) };
-            Reaction { offer: Some(EVERY_OFFER), outcome, positive, times: 1, value }
+            Reaction { offer: EVERY_OFFER, outcome, origin: PackedOrigin::new(origin), positive, times: 1, value }
         };
         types.into_iter().map(reaction).collect()
     }

@@ -19,9 +19,6 @@ use crate::profile::tallies::experiments::ExperimentId;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// The types of the events that say that an order was placed, in lower case.
-const PURCHASE_EVENTS: [&str; 4] = ["order completed", "completed order", "purchase", "conversion"];
-
 /// The order id of an outcome or event, and the refund id if there is one, as sent by the caller.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct OrderReport {
@@ -61,6 +58,8 @@ pub struct Order {
     pub promise: Option<Box<Promise>>,
     /// True if the order does not name the outcome's offer, but only lists its coupon or its product.
     pub is_mention: bool,
+    /// True if the sender named a decision that withheld the offer, which no merge can change.
+    pub names_ghost: bool,
     /// The conversions that the order's redemptions wait for, as planned under the current catalog.
     pub candidates: Vec<Candidate>,
 }
@@ -98,6 +97,8 @@ pub struct Message {
     pub name: String,
     /// True if `name` is that of a positive outcome, such as `conversion`.
     pub is_positive: bool,
+    /// True if the message is a purchase event, by the settings at its arrival.
+    pub is_purchase: bool,
     /// The offer of the outcome, or the offer that the event is about.
     pub offer: Option<OfferKey>,
     /// The channel of an event.
@@ -206,8 +207,14 @@ pub struct OrderFacts {
     pub promise: Option<Box<Promise>>,
     /// The log time at which the first live purchase or outcome arrived. Only earlier propositions can have led to it.
     pub(crate) received_at: Option<Timestamp>,
+    /// The caller of the leading report, and the day on which it arrived.
+    pub(crate) origin: Origin,
+    /// True if that caller's IP address had exceeded its daily limit of visitors.
+    pub(crate) is_excess: bool,
     /// The claims that do not count yet.
     pub candidates: Vec<Candidate>,
+    /// The withheld claims that count if a merge shows that the customer had met their offer.
+    pub(crate) withheld: Vec<Candidate>,
     pub(crate) units: Vec<Unit>,
     /// The experiments whose window holds the order's time.
     pub(crate) experiments: Vec<ExperimentId>,
@@ -316,8 +323,7 @@ impl Fact {
 
     /// Returns true for an outcome or a purchase event. Other events, such as Checkout Started, only mention their order.
     pub(crate) fn is_outcome(&self) -> bool {
-        self.claim.is_some()
-            || PURCHASE_EVENTS.contains(&self.message.name.to_ascii_lowercase().replace('_', " ").as_str())
+        self.claim.is_some() || self.message.is_purchase
     }
 
     /// Returns true for a trusted event that only mentions its order. Its value can exceed the order's amount.
@@ -344,6 +350,7 @@ impl Fact {
 
     /// Adds what a repeat of this report knows: a larger amount, further metrics, and a claim that counts.
     fn absorb(&mut self, repeat: Fact) {
+        self.message.is_purchase |= repeat.message.is_purchase;
         self.message.amount = largest([self.message.amount, repeat.message.amount].into_iter().flatten());
 
         let is_counted = |claim: Option<Claim>| claim.is_some_and(|claim| claim.uncounted.is_none());
@@ -447,6 +454,14 @@ impl OrderFacts {
         self.candidates.sort_dyn_by_key(|candidate| candidate.claim.basis);
     }
 
+    /// Keeps the plan of a withheld claim, unless the order has it.
+    pub(crate) fn add_withheld(&mut self, candidate: Candidate) {
+        let identity = |of: &Candidate| (of.claim.subject(), of.claim.origin.source, of.is_redemption());
+        if self.withheld.iter().all(|known| identity(known) != identity(&candidate)) {
+            self.withheld.push(candidate);
+        }
+    }
+
     /// Gives the basis of `claim` to the live claims on the same offer and outcome, if it is stronger. Returns one of them.
     pub(crate) fn strengthen_claim(&mut self, claim: &Claim) -> Option<Claim> {
         let reports = self.facts.iter_mut().filter(|fact| fact.is_live() && fact.message.refund.is_none());
@@ -523,7 +538,15 @@ impl OrderFacts {
             union.insert(fact);
         }
 
+        let rank =
+            |order: &OrderFacts| order.leading_report().map(|report| (report.source, std::cmp::Reverse(report.at)));
+        if rank(self) > rank(other) {
+            union.origin = self.origin;
+            union.is_excess = self.is_excess;
+        }
+
         self.candidates.iter().for_each(|candidate| union.add_candidate(candidate.clone()));
+        self.withheld.iter().for_each(|candidate| union.add_withheld(candidate.clone()));
         union.received_at = self.received_at.into_iter().chain(other.received_at).min();
         union.until = self.until.max(other.until);
         union.promise = self.promise.clone().or(union.promise);

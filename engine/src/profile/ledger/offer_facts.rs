@@ -13,8 +13,9 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::collections::SortDyn;
-use crate::keys::{CapKey, ChannelKey, OfferKey, OutcomeKey};
+use crate::keys::{CapKey, ChannelKey, Micros, OfferKey, OutcomeKey};
 use crate::limits::UNJOINED_PROPOSITIONS_PER_PROFILE;
+use crate::model::settings::currency::PackedCurrency;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, DecisionId, TakeAccount};
 use crate::profile::records::{Origin, Uncounted};
@@ -37,6 +38,8 @@ pub struct PropositionFact {
     pub shown: Exposure,
     /// The end of the outcome window.
     pub until: Timestamp,
+    /// The currency that the request named.
+    pub(crate) currency: PackedCurrency,
     /// The seconds after the decision for which its reservations wait for an impression.
     pub(crate) pending_seconds: u32,
     /// Orders the propositions and outcomes of one millisecond.
@@ -84,6 +87,8 @@ pub struct OutcomeFact {
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Implied {
     pub(crate) origin: Origin,
+    /// The revenue of an outcome without an order, which moves with its link. Only outcomes with this part can have any to move.
+    pub(crate) revenue: Micros,
     /// The caps that count the impression.
     pub(crate) caps: Vec<CapTake>,
     /// The metrics that count the impression.
@@ -123,7 +128,17 @@ impl PropositionFact {
     /// Returns a proposition without reservations or outcomes.
     pub(crate) fn new((decision, rank): PropositionId, shown: Exposure, until: Timestamp) -> Self {
         let evidence = Evidence::Nothing;
-        PropositionFact { decision, rank, shown, until, pending_seconds: 0, sequence: 0, is_joined: false, evidence }
+        PropositionFact {
+            decision,
+            rank,
+            shown,
+            until,
+            currency: PackedCurrency::new(None),
+            pending_seconds: 0,
+            sequence: 0,
+            is_joined: false,
+            evidence,
+        }
     }
 
     /// Returns the decision and the rank.

@@ -1,8 +1,10 @@
-//! The days that admins have dropped from a tenant's reports (docs/adr/0079).
+//! The days that admins have dropped from a tenant's reports and experiments (docs/adr/0079).
 //!
 //! The stored rows stay as they are, and a report skips them. So removing a range brings its sums back.
 
 use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
 
 use crate::catalog::TenantCatalog;
 use crate::keys::SiteRowKey;
@@ -10,7 +12,7 @@ use crate::model::settings::DroppedDays;
 use crate::profile::records::Origin;
 
 /// The `droppedReports` of a tenant's settings and of its sites.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Encode, Decode)]
 pub struct Drops {
     of_tenant: Vec<DroppedDays>,
     of_sites: BTreeMap<SiteRowKey, Vec<DroppedDays>>,

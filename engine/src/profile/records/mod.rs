@@ -360,6 +360,8 @@ choice! {
         MaxValue => "maxValue",
         /// The caller had used up its share of one of the offer's global caps.
         CapShare => "capShare",
+        /// Pages had reported too many orders for the person on that day.
+        OrdersPerDay => "ordersPerDay",
     }
 }
 

@@ -164,12 +164,6 @@ impl Profile {
         self.interactions.as_ref()?.orders.get(hash)
     }
 
-    /// Returns true if a holdout had withheld the offer by time `at`, and the customer has never seen it.
-    pub(crate) fn was_withheld(&self, offer: OfferKey, at: Timestamp) -> bool {
-        let mut ghosts = self.interactions.iter().flat_map(|interactions| &interactions.ghosts);
-        ghosts.any(|(ghost, since)| ghost.offer == offer && *since <= at) && self.is_stranger_to(offer)
-    }
-
     /// Returns true if the offer was never shown to the customer, and holds no reservation.
     pub(crate) fn is_stranger_to(&self, offer: OfferKey) -> bool {
         let mut reservations = self.interactions.iter().flat_map(|interactions| interactions.reservations.iter());

@@ -6,8 +6,10 @@ use bincode::{Decode, Encode};
 use immutable_chunkmap::map::Map;
 
 use crate::limits::RETENTION_MS;
+use crate::profile::records::Origin;
+use crate::profile::records::dropped::Drops;
 use crate::profile::tallies::evidence_rules::Source;
-use crate::profile::tallies::experiment_tally::{ArmTally, PhaseTally, PhasedTally};
+use crate::profile::tallies::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
 use crate::profile::tallies::experiments::{EVERY_OFFER, ExperimentId, Participation, Slice};
 use crate::profile::tallies::phases::{Contest, Phase};
 use crate::time::{Day, Timestamp};
@@ -22,6 +24,8 @@ pub(crate) struct Cell {
     contest: Option<Contest>,
     slice: Slice,
     phase: Phase,
+    /// The origin of the outcomes in the sum; `None` for the sum that counts the visitors themselves.
+    origin: Option<Origin>,
 }
 
 impl Cell {
@@ -37,7 +41,7 @@ pub(crate) struct Departed(pub(crate) Map<Cell, PhaseTally, 32>);
 
 impl Departed {
     /// Adds a visitor to the sum of every query that includes the visitor, and drops expired sums.
-    /// O(sides · first offers · outcomes · reactions).
+    /// O(sides · first offers · outcomes · origins · reactions).
     pub(crate) fn add(&mut self, part: &Participation, now: Timestamp) {
         let expired: Vec<Cell> =
             self.0.into_iter().map(|(cell, _)| *cell).take_while(|cell| cell.is_expired(now)).collect();
@@ -46,8 +50,8 @@ impl Departed {
         let mut slices: BTreeSet<_> =
             first.clone().chain([None]).map(|offer| Slice { offer, ..Slice::default() }).collect();
         for reaction in &part.reactions {
-            let of_order = first.clone().filter(|_| reaction.offer == Some(EVERY_OFFER));
-            slices.extend(of_order.chain([None, reaction.offer]).map(|offer| Slice {
+            let of_order = first.clone().filter(|_| reaction.offer == EVERY_OFFER);
+            slices.extend(of_order.chain([None, Some(reaction.offer)]).map(|offer| Slice {
                 offer,
                 outcome: Some(reaction.outcome),
                 source: None,
@@ -55,16 +59,32 @@ impl Departed {
         }
         for contest in part.sides.iter().map(|side| Some(side.contest)).chain([None]) {
             for &slice in &slices {
-                let mut counted = PhasedTally::default();
-                counted.count(part, slice, contest, now);
-                for (phase, mut tally) in counted.0 {
-                    let day = Day::of(tally.first);
-                    let source = part.source;
-                    let cell = Cell { day, source, experiment: part.experiment, contest, slice, phase };
-                    self.0.get(&cell).into_iter().for_each(|known| tally.add(known));
-                    self.0.insert_cow(cell, tally);
-                }
+                self.add_to_query(part, slice, contest, now);
             }
+        }
+    }
+
+    /// Stores what each origin adds to the more trusted and earlier ones, so that its day can still be dropped.
+    fn add_to_query(&mut self, part: &Participation, slice: Slice, contest: Option<Contest>, now: Timestamp) {
+        let origins: BTreeSet<_> = part.reactions.iter().map(|reaction| reaction.origin.get()).chain([None]).collect();
+        let mut before = ExperimentTally::default();
+
+        for origin in origins {
+            let mut counted = PhasedTally::default();
+            counted.count(&part.without(|other| Some(other) > origin), slice, contest, now);
+            let Some((phase, total)) = counted.0.pop_first().filter(|(_, total)| total.arms != before) else {
+                continue;
+            };
+
+            let treatment = total.arms.treatment.minus(before.treatment);
+            let control = total.arms.control.minus(before.control);
+            let mut tally = PhaseTally { arms: ExperimentTally { treatment, control }, ..total };
+            before = total.arms;
+
+            let Participation { source, experiment, .. } = *part;
+            let cell = Cell { day: Day::of(tally.first), source, experiment, contest, slice, phase, origin };
+            self.0.get(&cell).into_iter().for_each(|known| tally.add(known));
+            self.0.insert_cow(cell, tally);
         }
     }
 
@@ -84,6 +104,7 @@ impl Departed {
         slice: Slice,
         contest: Option<Contest>,
         is_counted: impl Fn(Source, Day) -> bool,
+        drops: &Drops,
         now: Timestamp,
     ) -> PhasedTally {
         let mut total = PhasedTally::default();
@@ -92,6 +113,7 @@ impl Departed {
             if (cell.experiment, cell.contest, cell.slice.offer) != query
                 || cell.is_expired(now)
                 || !is_counted(cell.source, cell.day)
+                || cell.origin.is_some_and(|origin| drops.covers(origin))
             {
                 continue;
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 
 use crate::limits::EXPERIMENT_REVENUE_MAX;
+use crate::model::settings::currency::Currencies;
 use crate::profile::tallies::experiments::{EVERY_OFFER, Participation, Reaction, Slice};
 use crate::profile::tallies::phases::{Contest, Phase};
 use crate::time::Timestamp;
@@ -42,6 +43,8 @@ pub struct PhaseTally {
     pub first: Timestamp,
     /// Time of the last enrollment.
     pub last: Timestamp,
+    /// The currencies that the customers' decisions have named.
+    pub currencies: Currencies,
 }
 
 /// The totals of an experiment, by phase (holdout share). There are at most 10,001 phases.
@@ -65,7 +68,7 @@ impl PhasedTally {
             Some(_) => return,
         };
         if let Some(at) = part.began().filter(|_| !arms.is_empty()) {
-            self.add_to(phase, &PhaseTally { arms, first: at, last: at });
+            self.add_to(phase, &PhaseTally { arms, first: at, last: at, currencies: part.currencies });
         }
     }
 
@@ -87,11 +90,23 @@ impl PhasedTally {
 impl PhaseTally {
     pub(crate) fn add(&mut self, more: &PhaseTally) {
         self.arms.add(&more.arms);
+        self.currencies = self.currencies.with(more.currencies);
         (self.first, self.last) = (self.first.min(more.first), self.last.max(more.last));
     }
 }
 
 impl ArmTally {
+    /// Returns the totals without `part`, which they must include.
+    pub(super) fn minus(self, part: ArmTally) -> ArmTally {
+        ArmTally {
+            customers: self.customers - part.customers,
+            moved: self.moved - part.moved,
+            converted: self.converted - part.converted,
+            revenue: self.revenue - part.revenue,
+            squares: self.squares - part.squares,
+        }
+    }
+
     fn add(&mut self, more: &ArmTally) {
         self.customers = self.customers.saturating_add(more.customers);
         self.moved = self.moved.saturating_add(more.moved);
@@ -115,7 +130,7 @@ impl ExperimentTally {
             return;
         }
         let is_asked = |reaction: &&Reaction| {
-            (offer.is_none() || [offer, Some(EVERY_OFFER)].contains(&reaction.offer))
+            offer.is_none_or(|offer| [offer, EVERY_OFFER].contains(&reaction.offer))
                 && outcome.is_none_or(|asked| reaction.outcome == asked)
         };
         let asked = || part.reactions.iter().filter(is_asked);

@@ -4,17 +4,22 @@
 //! An [`Enrollment`] opens a window for each offer, and an outcome counts in the windows that are open. Results are
 //! summed from the profiles on request, so there is no second counter that could disagree.
 
+use std::borrow::Cow;
+
 use bincode::de::Decoder;
 use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::keys::{Micros, OfferKey, OutcomeKey};
+use crate::keys::{Micros, OfferKey, OutcomeKey, SiteRowKey};
 use crate::limits::{
     EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MODELS_MAX, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT,
     RETENTION_MS,
 };
 use crate::model::settings::GLOBAL_HOLDOUT;
+use crate::model::settings::currency::{Currencies, Currency};
+use crate::profile::command::trust::Trust;
+use crate::profile::records::Origin;
 use crate::profile::tallies::evidence_rules::{Provenance, Source};
 use crate::profile::tallies::phases::{Contest, Phase, Side};
 use crate::profile::tallies::strata::{Contribution, Stratum, StratumKey};
@@ -22,6 +27,8 @@ use crate::time::{DAY_MS, Day, Timestamp};
 
 /// The offer of the reaction to an order, which counts for each offer that the customer was enrolled with.
 pub(crate) const EVERY_OFFER: OfferKey = OfferKey(u32::MAX);
+/// The offer of the reactions that a full participation cannot keep by offer.
+pub(crate) const OTHER_OFFERS: OfferKey = OfferKey(u32::MAX - 1);
 
 /// Identifies an experiment within its tenant: XXH3-64 of the experiment's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -72,6 +79,10 @@ pub struct Participation {
     pub stratum: Option<Stratum>,
     /// The callers whose decision first enrolled the customer: trusted callers, or the anonymous callers of one site.
     pub source: Source,
+    /// The currencies that the customer's stored decisions have named since the enrollment.
+    pub currencies: Currencies,
+    /// The latest of those currencies.
+    pub currency: Option<Currency>,
     /// The outcome window of each offer that was proposed or withheld, sorted by offer.
     pub windows: Vec<Opened>,
     /// The outcomes received in the windows, by offer and outcome.
@@ -98,16 +109,50 @@ pub struct Opened {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Reaction {
     /// The offer. Once a participation has `REACTIONS_PER_EXPERIMENT` entries, the outcomes that would need a new entry
-    /// are summed under `None`.
-    pub offer: Option<OfferKey>,
+    /// are summed under `OTHER_OFFERS`.
+    pub offer: OfferKey,
     /// The key of the outcome.
     pub outcome: OutcomeKey,
+    /// The source and the day of these outcomes. Once half of the entries are used, it is unknown for further ones.
+    pub origin: PackedOrigin,
     /// True if at least one of these outcomes was positive when it was recorded.
     pub positive: bool,
     /// Number of times the outcome occurred.
     pub times: u32,
     /// Total value of these outcomes.
     pub value: Micros,
+}
+
+/// An [`Origin`] in five bytes, so that a full profile stays readable: the kind of caller (2 bits), the site (22 bits) and the day.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct PackedOrigin([u8; 5]);
+
+impl PackedOrigin {
+    pub(crate) const UNKNOWN: PackedOrigin = PackedOrigin([0; 5]);
+    const SITE_MAX: u32 = (1 << 22) - 1;
+
+    pub(crate) fn new(Origin { source, day }: Origin) -> Self {
+        let (kind, site) = match source {
+            Trust::Key => (1_u64, 0),
+            Trust::Token(site) => (2, site.0),
+            Trust::Anonymous(site) => (3, site.0),
+        };
+
+        let [_, _, _, bytes @ ..] = ((kind << 38) | (u64::from(site) << 16) | u64::from(day.0)).to_be_bytes();
+        if site <= Self::SITE_MAX { PackedOrigin(bytes) } else { Self::UNKNOWN }
+    }
+
+    pub(crate) fn get(self) -> Option<Origin> {
+        let bits = self.0.into_iter().fold(0, |bits: u64, byte| (bits << 8) | u64::from(byte));
+        let site = SiteRowKey((bits >> 16) as u32 & Self::SITE_MAX);
+        let source = match bits >> 38 {
+            0 => return None,
+            1 => Trust::Key,
+            2 => Trust::Token(site),
+            3.. => Trust::Anonymous(site),
+        };
+        Some(Origin { source, day: Day(bits as u16) })
+    }
 }
 
 /// The part of an experiment that a query covers. An empty slice covers the whole experiment.
@@ -188,14 +233,32 @@ impl Participation {
         Some(Contribution { place, control, phase, source, day: Day::of(window.at), converted })
     }
 
-    fn hear(&mut self, heard: Reaction) {
-        let Reaction { offer, outcome, positive, times, value } = heard;
-        let find = |reactions: &[Reaction], offer| reactions.binary_search_by_key(&(offer, outcome), key);
-        let (offer, place) = match find(&self.reactions, offer) {
-            Err(_) if self.reactions.len() >= REACTIONS_PER_EXPERIMENT => (None, find(&self.reactions, None)),
-            place => (offer, place),
-        };
-        match place {
+    /// Returns the participation without the outcomes whose origin `is_dropped`.
+    pub(crate) fn without(&self, is_dropped: impl Fn(Origin) -> bool) -> Cow<'_, Self> {
+        let stays = |reaction: &Reaction| !reaction.origin.get().is_some_and(&is_dropped);
+        let mut part = Cow::Borrowed(self);
+        if !self.reactions.iter().all(stays) {
+            part.to_mut().reactions.retain(stays);
+        }
+        part
+    }
+
+    fn find(&self, reaction: Reaction) -> Result<usize, usize> {
+        self.reactions.binary_search_by_key(&key(&reaction), key)
+    }
+
+    fn hear(&mut self, mut heard: Reaction) {
+        let is_crowded = self.reactions.len() >= REACTIONS_PER_EXPERIMENT / 2
+            || self.reactions.iter().any(|known| known.origin == PackedOrigin::UNKNOWN);
+        if is_crowded && self.find(heard).is_err() {
+            heard.origin = PackedOrigin::UNKNOWN;
+        }
+        if self.reactions.len() >= REACTIONS_PER_EXPERIMENT && self.find(heard).is_err() {
+            heard.offer = OTHER_OFFERS;
+        }
+
+        let Reaction { positive, times, value, .. } = heard;
+        match self.find(heard) {
             Ok(place) => {
                 let known = &mut self.reactions[place];
                 known.positive |= positive;
@@ -203,7 +266,7 @@ impl Participation {
                 known.value = Micros(known.value.0.saturating_add(value.0));
             }
             Err(place) if self.reactions.len() < REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT => {
-                self.reactions.insert(place, Reaction { offer, outcome, positive, times, value });
+                self.reactions.insert(place, heard);
             }
             // More kinds than a tenant can have.
             Err(_) => {}
@@ -218,6 +281,8 @@ impl Participation {
             std::mem::swap(self, &mut later);
         }
         self.moved |= later.moved;
+        self.currencies = self.currencies.with(later.currencies);
+        self.currency = later.currency.or(self.currency);
         self.note_moves(later.control, &later.sides);
         for window in later.windows {
             if let Err(place) = self.windows.binary_search_by_key(&window.offer, |known| known.offer) {
@@ -228,8 +293,8 @@ impl Participation {
     }
 }
 
-fn key(reaction: &Reaction) -> (Option<OfferKey>, OutcomeKey) {
-    (reaction.offer, reaction.outcome)
+fn key(reaction: &Reaction) -> (OfferKey, OutcomeKey, PackedOrigin) {
+    (reaction.offer, reaction.outcome, reaction.origin)
 }
 
 impl<C> Decode<C> for Experiments {
@@ -315,6 +380,8 @@ impl Experiments {
                     moved: false,
                     stratum,
                     source,
+                    currencies: Currencies::None,
+                    currency: None,
                     windows,
                     reactions,
                 };
@@ -339,6 +406,14 @@ impl Experiments {
         joined
     }
 
+    /// Notes the currency of a decision. A held-out customer has no proposition that could keep it.
+    pub(crate) fn note_currency(&mut self, currency: Currency) {
+        for part in &mut self.0 {
+            part.currencies = part.currencies.with(Currencies::One(currency));
+            part.currency = Some(currency);
+        }
+    }
+
     /// Counts an outcome in every experiment with an open window for its offer, and returns the conversions to count
     /// for uplift. O(experiments · log windows).
     pub(crate) fn hear(
@@ -346,6 +421,7 @@ impl Experiments {
         offer: OfferKey,
         (outcome, positive): (OutcomeKey, bool),
         provenance: Provenance,
+        origin: Origin,
         value: Micros,
         now: Timestamp,
     ) -> Vec<Contribution> {
@@ -371,7 +447,7 @@ impl Experiments {
                 part.windows[place].awaited = false;
                 converted.extend(part.contribution(&part.windows[place], true));
             }
-            part.hear(Reaction { offer: Some(offer), outcome, positive, times: 1, value });
+            part.hear(Reaction { offer, outcome, origin: PackedOrigin::new(origin), positive, times: 1, value });
         }
         converted
     }
@@ -414,8 +490,12 @@ impl Experiments {
     /// Undoes an [`Experiments::count`].
     pub(crate) fn retract(&mut self, experiment: ExperimentId, reaction: Reaction) {
         let Some(part) = self.0.iter_mut().find(|part| part.experiment == experiment) else { return };
-        let find = |offer| part.reactions.binary_search_by_key(&(offer, reaction.outcome), key);
-        let Ok(place) = find(reaction.offer).or_else(|_| find(None)) else { return };
+        let entries = [
+            reaction,
+            Reaction { origin: PackedOrigin::UNKNOWN, ..reaction },
+            Reaction { offer: OTHER_OFFERS, origin: PackedOrigin::UNKNOWN, ..reaction },
+        ];
+        let Some(place) = entries.into_iter().find_map(|entry| part.find(entry).ok()) else { return };
 
         let known = &mut part.reactions[place];
         known.times = known.times.saturating_sub(reaction.times);

@@ -16,7 +16,7 @@ use crate::profile::store::overlay::Overlay;
 use crate::profile::store::shard::ShardState;
 use crate::profile::tallies::evidence_rules::Source;
 use crate::profile::tallies::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
-use crate::profile::tallies::experiments::{Enrollment, ExperimentId, Experiments, Slice};
+use crate::profile::tallies::experiments::{Enrollment, ExperimentId, Experiments, OTHER_OFFERS, Slice};
 use crate::profile::tallies::phases::Phase;
 use crate::profile::tallies::strata::{Cohort, Cohorts, Stratum, StratumKey};
 use crate::time::{DAY_MS, HOUR_MS, Timestamp};
@@ -51,7 +51,7 @@ fn joining(experiment: ExperimentId, control: bool, window_days: u16, offers: Ve
 }
 
 fn total(state: &ShardState, experiment: ExperimentId, slice: Slice) -> ExperimentTally {
-    ExperimentTally::sum(&state.experiment(&id(0).tenant, experiment, slice, None).arms())
+    ExperimentTally::sum(&state.experiment(&id(0).tenant, experiment, slice, None, &Default::default()).arms())
 }
 
 /// The holdout share changes every hour, and returns to earlier values.
@@ -94,6 +94,7 @@ fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16,
         // Every other names a decision, of which it soon is a repeat.
         proposition: key.is_multiple_of(2).then_some((DecisionId(u64::MAX), 1)),
         decided_at: Some(now),
+        decision_currency: None,
         answerable_until: Some(now.plus_ms(90 * DAY_MS)),
         offer: OfferKey(offer),
         creative: CreativeKey::NONE,
@@ -210,7 +211,7 @@ fn recount(calls: &[(Timestamp, u8, Called)], asked: u8, slice: Slice) -> Phased
         if slice.offer.is_some_and(|offer| !begun.contains(&offer.0)) {
             continue;
         }
-        let new = PhaseTally { arms: ExperimentTally::default(), first: at, last: at };
+        let new = PhaseTally { arms: ExperimentTally::default(), first: at, last: at, currencies: Default::default() };
         let phase = phases.0.entry(phase_at(at)).or_insert(new);
         (phase.first, phase.last) = (phase.first.min(at), phase.last.max(at));
         let into = if control { &mut phase.arms.control } else { &mut phase.arms.treatment };
@@ -269,7 +270,7 @@ fn recount_strata(calls: &[(Timestamp, u8, Called)]) -> Vec<(StratumKey, Cohorts
 fn sum(shards: &[ShardState], asked: u8, slice: Slice) -> PhasedTally {
     let mut tally = PhasedTally::default();
     for shard in shards {
-        tally.add(&shard.experiment(&id(0).tenant, experiment(asked), slice, None));
+        tally.add(&shard.experiment(&id(0).tenant, experiment(asked), slice, None, &Default::default()));
     }
     tally
 }
@@ -536,8 +537,8 @@ fn what_is_not_kept_by_offer_any_more_counts_in_the_whole() {
     assert_eq!((of(0), of(3), of(many + 39)), (2, 1, 0));
     let parts = state.profile(&id(0)).and_then(Profile::experiments).unwrap().participations();
     assert_eq!(
-        (parts[0].reactions.len(), parts[0].reactions[0].offer, parts[0].reactions[0].times),
-        (REACTIONS_PER_EXPERIMENT + 1, None, 40)
+        (parts[0].reactions.len(), parts[0].reactions[many as usize].offer, parts[0].reactions[many as usize].times),
+        (REACTIONS_PER_EXPERIMENT + 1, OTHER_OFFERS, 40)
     );
     assert_eq!(ShardState::decode_chunks(state.encode_chunks()).unwrap().hash(), state.hash());
 }

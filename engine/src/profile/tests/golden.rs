@@ -189,6 +189,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         idempotency: idempotency(2),
         proposition: Some((DecisionId(0xfeed), 1)),
         decided_at: Some(Timestamp(1_000)),
+        decision_currency: None,
         answerable_until: Some(Timestamp(7_776_000_000)),
         offer: OfferKey(70),
         creative: CreativeKey(71),
@@ -528,7 +529,7 @@ fn inconsistent_metrics_experiments_and_merges_do_not_decode() {
     assert!(decode::<Metrics>("sorted series", &encode(&series)).is_ok());
     series.reverse();
     assert!(decode::<Metrics>("unsorted series", &encode(&series)).is_err());
-    let without_windows = decode::<Experiments>("a participation", &[1, 7, 0, 0, 0, 0, 0, 0, 0, 0]);
+    let without_windows = decode::<Experiments>("a participation", &[1, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     assert!(without_windows.unwrap_err().to_string().contains("inconsistent"));
     assert!(decode::<Merges>("neither source nor target", &[1, 0, 0, 0, 0]).is_err());
 }

@@ -61,6 +61,7 @@ pub(super) struct Record {
     pub(super) features: Option<BTreeMap<String, Value>>,
     outcome: Option<String>,
     linked_outcome: Option<String>,
+    order_id: Option<String>,
     not_counted_reason: Option<String>,
     implied: bool,
     revenue: f64,
@@ -92,19 +93,34 @@ pub(super) enum Shown {
 struct Reaction {
     time: Timestamp,
     outcome: String,
+    order: Option<String>,
     /// For an impression, true if it was implied.
     impression: Option<bool>,
     is_success: bool,
     revenue: f64,
 }
 
-impl Reaction {
-    /// Returns true if this reaction is of the type `outcome`, or adjusts the revenue of one that is.
-    fn leaves_with(&self, outcome: &str) -> bool {
-        let adjusts_conversion =
-            ["conversion_withdrawn", "refund", "refund_withdrawn", "correction"].contains(&&*self.outcome);
-        self.outcome == outcome || outcome == "conversion" && adjusts_conversion
+/// Takes the label `outcome` from the reactions up to `time`. Their revenue leaves through records of its own.
+fn unlink(reactions: &mut [Reaction], outcome: &str, time: Timestamp) {
+    for reaction in reactions.iter_mut().filter(|reaction| reaction.outcome == outcome && reaction.time <= time) {
+        reaction.impression = None;
+        reaction.is_success = false;
     }
+}
+
+/// Returns a proposition's revenue up to `end`. A later refund does not lower it, but a later move to another proposition does.
+fn revenue_until(reactions: &[Reaction], end: Timestamp) -> f64 {
+    let mut by_order = BTreeMap::<_, (f64, f64)>::new();
+    for reaction in reactions {
+        let (within, before_refunds) = by_order.entry(&reaction.order).or_default();
+        if reaction.time <= end {
+            *within += reaction.revenue;
+        }
+        if !["refund", "refund_withdrawn"].contains(&&*reaction.outcome) {
+            *before_refunds += reaction.revenue;
+        }
+    }
+    by_order.values().fold(0.0, |sum, (within, before_refunds)| sum + within.min(before_refunds.max(0.0)))
 }
 
 /// The rewarded propositions of a period, oldest first.
@@ -168,6 +184,7 @@ pub(super) async fn read<T>(
                     reactions.entry(key).or_default().push(Reaction {
                         time,
                         outcome: outcome.to_owned(),
+                        order: record.order_id.clone(),
                         impression,
                         is_success,
                         revenue: record.revenue,
@@ -202,7 +219,7 @@ pub(super) async fn read<T>(
 
     // The records of merged profiles come from different shards, so only their times tell their order.
     for (key, outcome, time) in unlinked {
-        reactions.entry(key).or_default().retain(|reaction| !reaction.leaves_with(&outcome) || reaction.time > time);
+        unlink(reactions.entry(key).or_default(), &outcome, time);
     }
 
     propositions.sort_dyn_by_key(|(time, key, ..)| (*time, *key));
@@ -223,7 +240,7 @@ pub(super) async fn read<T>(
                 Some(if one.impression? && one.time > time { Shown::ByOutcome } else { Shown::ByChannel })
             };
             let is_success = within().any(|one| one.is_success);
-            let revenue = within().fold(0.0, |sum, one| sum + one.revenue);
+            let revenue = reactions.get(&key).map_or(0.0, |all| revenue_until(all, end));
             rewards.rows.push(Rewarded { kept, time, shown: within().filter_map(shown).max(), is_success, revenue });
             continue;
         };
@@ -256,5 +273,36 @@ impl<T> Rewards<T> {
         for (reason, count) in self.left_out.iter().filter(|(_, count)| **count > 0) {
             eprintln!("{count} {rows} are left out, because {reason}");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_conversion_that_leaves_takes_only_its_own_revenue_along() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let records = [
+            (1, "click", "stays", 10.0),
+            (2, "correction", "stays", 5.0),
+            (2, "refund", "stays", -3.0),
+            (3, "conversion", "leaves", 80.0),
+            (4, "correction", "leaves", 20.0),
+            (6, "conversion_withdrawn", "leaves", -100.0),
+            (9, "refund", "stays", -12.0),
+        ];
+        let mut reactions = records.map(|(second, outcome, order, revenue)| Reaction {
+            time: at(second),
+            outcome: outcome.to_owned(),
+            order: Some(order.to_owned()),
+            impression: None,
+            is_success: outcome == "conversion",
+            revenue,
+        });
+
+        unlink(&mut reactions, "conversion", at(6));
+        assert!(reactions.iter().all(|reaction| !reaction.is_success));
+        assert_eq!([5, 7, 9].map(|end| revenue_until(&reactions, at(end))), [12.0, 12.0, 0.0]);
     }
 }

@@ -225,12 +225,13 @@ impl<'a> Names<'a> {
             at: iso(window.at),
             window_days: window.days,
         };
-        let reaction = |stored: &proffer_engine::profile::tallies::experiments::Reaction| Reaction {
-            offer_id: stored.offer.and_then(|offer| self.offer(offer)),
-            outcome: self.outcome(stored.outcome),
-            times: stored.times,
-            conversion_value: money(stored.value),
-        };
+        let kinds = part.reactions.chunk_by(|one, next| (one.offer, one.outcome) == (next.offer, next.outcome));
+        let outcomes = kinds.map(|stored| Reaction {
+            offer_id: self.offer(stored[0].offer),
+            outcome: self.outcome(stored[0].outcome),
+            times: stored.iter().map(|one| one.times).fold(0, u32::saturating_add),
+            conversion_value: money(Micros(stored.iter().map(|one| one.value.0).fold(0, i64::saturating_add))),
+        });
 
         let model = |key| self.catalog.models().id_of(key);
         let side = |side: &proffer_engine::profile::tallies::phases::Side| document::Side {
@@ -249,7 +250,7 @@ impl<'a> Names<'a> {
             holdout_percent: Number(part.phase.percent()),
             models: part.sides.iter().map(side).collect(),
             offers: part.windows.iter().map(opened).collect(),
-            outcomes: part.reactions.iter().map(reaction).collect(),
+            outcomes: outcomes.collect(),
         }
     }
 

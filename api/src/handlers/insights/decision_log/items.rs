@@ -293,7 +293,7 @@ struct Outcome<'a> {
     value: Option<Number>,
     /// The value that a limit of the site kept out of `revenue`, in the reporting currency.
     ignored_value: Option<Number>,
-    /// That limit: `maxValue`, or `capShare` for the caller's share of a global cap.
+    /// That limit: `maxValue`, `ordersPerDay`, or `capShare` for the caller's share of a global cap.
     ignored_reason: Option<&'static str>,
     /// The change of the offer's revenue, in the reporting currency.
     revenue: Number,

@@ -34,7 +34,7 @@ async fn a_pixels_value_outside_max_value_is_shown_once_and_its_conversion_count
     }
 
     let rows = shop.rows("offerId=Bike", &["conversions", "revenue", "ignoredValue"]).await;
-    assert_eq!(rows, json!([[5, 100, {"maxValue": 1_000_012_005, "capShare": 0}]]));
+    assert_eq!(rows, json!([[5, 100, {"maxValue": 1_000_012_005, "capShare": 0, "ordersPerDay": 0}]]));
 
     let logged = shop.ignored(3, &["outcome", "counted", "rank", "ignoredReason", "ignoredValue"]).await;
     assert_eq!(
@@ -54,7 +54,7 @@ async fn an_order_above_max_value_is_shown_once_in_the_reporting_currency() {
     let reasons = shop.as_page(&[order("eve", "1", 101), order("eve", "1", 101), without_offer]).await;
     assert!(reasons.len() == 3 && reasons[0].contains("but has 101;"), "{reasons:?}");
 
-    let ignored = |value| json!({"maxValue": value, "capShare": 0});
+    let ignored = |value| json!({"maxValue": value, "capShare": 0, "ordersPerDay": 0});
     let rows = shop.rows("groupBy=offer", &["offerName", "revenue", "ignoredValue"]).await;
     assert_eq!(rows, json!([["Bike", 0, ignored(101)], [null, 0, ignored(120)]]));
 
@@ -84,7 +84,7 @@ async fn the_values_beyond_an_addresses_share_are_shown_on_every_route_that_take
         }
 
         let rows = shop.rows("offerId=Bike", &["conversions", "revenue", "ignoredValue"]).await;
-        assert_eq!(rows, json!([[10, 100, {"maxValue": 0, "capShare": 50}]]), "{is_pixel}");
+        assert_eq!(rows, json!([[10, 100, {"maxValue": 0, "capShare": 50, "ordersPerDay": 0}]]), "{is_pixel}");
 
         let logged = shop.ignored(5, &["outcome", "notCountedReason", "ignoredReason", "ignoredValue"]).await;
         assert_eq!(logged, json!(vec![json!(["conversion", "ignored", "capShare", 10]); 5]));

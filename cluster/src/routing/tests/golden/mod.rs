@@ -73,7 +73,10 @@ const MARK: Mark = Mark { generation: 1, changes: 9 };
 
 fn phases() -> PhasedTally {
     let arms = ExperimentTally { treatment: arm(9), control: arm(1) };
-    PhasedTally([(Phase(50), PhaseTally { arms, first: Timestamp(1), last: Timestamp(2) })].into())
+    PhasedTally(
+        [(Phase(50), PhaseTally { arms, first: Timestamp(1), last: Timestamp(2), currencies: Default::default() })]
+            .into(),
+    )
 }
 
 fn arm(customers: u64) -> ArmTally {
@@ -146,6 +149,7 @@ pub(crate) fn messages() -> Vec<Message> {
         customer: customer("c"),
         proposition: Some((DecisionId(1), 2)),
         decided_at: Some(Timestamp(3)),
+        decision_currency: None,
         offer: OfferKey(6),
         creative: CreativeKey(7),
         channel: ChannelKey(8),
@@ -201,7 +205,7 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::Evidence(Some(OfferKey(6)))),
         scan(Scan::History { tenant: tenant(), scopes: vec![HistoryScope::OptOut(OptOut::Offer(OfferKey(6)), true)] }),
         scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), include_visitors: true }),
-        scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest }),
+        scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest, drops: Box::default() }),
         scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
         scan(Scan::Values { tenant: tenant(), attribute: Some("tier".to_owned()) }),
         scan(codes::scan()),

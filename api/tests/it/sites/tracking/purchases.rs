@@ -1,0 +1,98 @@
+//! Each real purchase counts in reports and experiments, until an admin drops its source's day.
+
+use super::sources::order;
+use super::*;
+
+impl Shop {
+    /// Starts a shop whose decisions enroll everybody as treated.
+    async fn experimenting() -> Shop {
+        let shop = Shop::tracking(json!([])).await;
+        shop.set("settings", json!({"globalHoldout": {"percent": 0}})).await;
+        shop
+    }
+
+    async fn set(&self, path: &str, body: Value) {
+        self.node.ok("PUT", &format!("/api/v1/{path}?wait=all"), &body.to_string()).await;
+    }
+
+    /// Returns the number of treated customers who have converted, and their revenue.
+    async fn converted(&self) -> [Value; 2] {
+        let results = self.node.ok("GET", "/api/v1/experiments/global-holdout/results?outcome=conversion", "").await;
+        ["converted", "revenue"].map(|name| results["arms"]["treatment"][name].clone())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_order_of_a_page_counts_once_and_a_flood_is_shown_as_ignored() {
+    let shop = Shop::experimenting().await;
+    shop.show_bike(json!({"visitor": "eve"})).await;
+
+    let without_id = || track("eve", "Order Completed", json!({"total": 5, "promotion_id": "Bike"}));
+    let orders = [order("eve", "1", 80), order("eve", "2", 15), order("eve", "1", 80), without_id(), without_id()];
+    assert_eq!(shop.as_page(&orders).await, ALL_ACCEPTED);
+    assert_eq!(shop.rows("", &["conversions", "revenue"]).await, json!([[3, 100]]));
+    assert_eq!(shop.converted().await, [1, 100]);
+
+    let flood: Vec<_> = (10..20).map(|id| order("eve", &id.to_string(), 100)).collect();
+    assert_eq!(shop.as_page(&flood).await.len(), 3);
+    assert_eq!(shop.rows("", &["ignoredValue"]).await[0][0]["ordersPerDay"], 300);
+    assert_eq!(shop.converted().await, [1, 800]);
+
+    shop.node.clock.advance(Duration::from_hours(24));
+    assert_eq!(shop.as_page(&[order("eve", "3", 1)]).await, ALL_ACCEPTED);
+    assert_eq!(shop.rows("", &["conversions", "revenue"]).await, json!([[11, 801]]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shops_own_purchase_event_converts_if_the_settings_list_it() {
+    let shop = Shop::experimenting().await;
+    let send = async |event: &str, id: u32, total: u32| {
+        let properties = json!({"order_id": id, "total": total, "products": [{"sku": "Bike"}]});
+        assert_eq!(shop.as_server(&[track("bob", event, properties)]).await, ALL_ACCEPTED);
+    };
+    shop.recommends("bob").await;
+
+    shop.set("settings", json!({"purchaseEvents": ["Cart Paid"]})).await;
+    send("Checkout Started", 1, 120).await;
+    assert_eq!(shop.converted().await, [0, 0]);
+
+    send("Cart Paid", 1, 80).await;
+    send("Cart Paid", 1, 80).await;
+    assert_eq!(shop.converted().await, [1, 80]);
+    assert_eq!(shop.rows("", &["conversions", "revenue"]).await, json!([[1, 80]]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pages_order_counts_in_the_experiment_that_a_merge_finds() {
+    let shop = Shop::experimenting().await;
+    shop.recommends("bob").await;
+    assert_eq!(shop.as_page(&[visitors_order("eve")]).await, ALL_ACCEPTED);
+
+    shop.node.ok("POST", "/api/v1/profiles/bob/merge", r#"{"from": "visitor:web:eve"}"#).await;
+    assert_eq!(shop.converted().await, [1, 80]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_day_leaves_an_experiment_even_after_its_visitor_has_expired() {
+    let shop = Shop::experimenting().await;
+    shop.show_bike(json!({"visitor": "eve"})).await;
+    shop.as_page(&[order("eve", "real", 1)]).await;
+
+    shop.node.clock.advance(Duration::from_hours(24));
+    shop.as_page(&[order("eve", "forged", 100), order("eve", "confirmed", 2)]).await;
+    shop.as_server(&[order("visitor:web:eve", "confirmed", 2)]).await;
+
+    let check = async || {
+        for (days, revenue) in [(json!([{"from": "2026-06-02", "to": "2026-06-02"}]), 3), (json!([]), 103)] {
+            shop.set("sites/Web", json!({"droppedReports": days})).await;
+            assert_eq!(shop.converted().await, [1, revenue]);
+        }
+    };
+    check().await;
+
+    shop.node.clock.advance(Duration::from_hours(24 * 200));
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let export = shop.node.call("GET", "/api/v1/profiles/visitor:web:eve/export", "").await.json();
+    assert!(export["experiments"][0].is_null(), "{export}");
+    check().await;
+}
