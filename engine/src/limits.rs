@@ -88,9 +88,6 @@ pub const KEPT_ANSWER_BYTES: usize = 128 * 1_024;
 pub const METRIC_BYTES_PER_PROFILE: usize = 1_440 * 1_024;
 /// The further bytes that refunds, opt-outs and merges may add to a profile's behavioral metrics.
 pub const METRIC_RESERVE_BYTES: usize = 256 * 1_024;
-/// Maximum number of time buckets in one series of a rolling metric.
-/// Beyond it, buckets within 1/64 of the window are combined under the latest time.
-pub const METRIC_BUCKETS_PER_SERIES: usize = 128;
 /// Maximum length of the property value that names a metric's group, in bytes. Longer values are not counted.
 pub const METRIC_GROUP_BYTES: usize = 255;
 /// Maximum number of experiments that a profile takes part in at once. The outcome windows of all of them together are

@@ -10,8 +10,9 @@ use crate::keys::OfferKey;
 use crate::limits::{OPEN_AHEAD_MS, PLAN_SLICES_MAX};
 use crate::model::offer::{CapPer, CapWindow, Enforcement, Offer, Pacing};
 use crate::model::{Entity, Status};
+use crate::primitives::counting::rolling_length;
 use crate::primitives::schedule::{LocalHours, OpenHours};
-use crate::time::{CalendarFrame, DAY_MS, HOUR_MS, Period, Span, Timestamp};
+use crate::time::{CalendarFrame, DAY_MS, Period, Span, Timestamp};
 
 /// Returns the calendar period of a cap's accounts; `None` for lifetime caps and rolling windows, which have one
 /// account.
@@ -26,14 +27,7 @@ pub fn period_of(cap: &CapDefinition) -> Option<Period> {
 
 /// Returns the terms with which an account of a global cap is opened.
 pub fn terms_of(cap: &CapDefinition, span: Span) -> Terms {
-    let cooling_ms = match (cap.window, cap.per) {
-        (CapWindow::Calendar, CapPer::Lifetime | CapPer::Day | CapPer::Week | CapPer::Month)
-        | (CapWindow::Rolling, CapPer::Lifetime) => 0,
-        (CapWindow::Rolling, CapPer::Day) => DAY_MS,
-        (CapWindow::Rolling, CapPer::Week) => 7 * DAY_MS,
-        (CapWindow::Rolling, CapPer::Month) => 30 * DAY_MS,
-        (CapWindow::Calendar | CapWindow::Rolling, CapPer::Hours(hours)) => i64::from(hours) * HOUR_MS,
-    };
+    let cooling_ms = rolling_length(cap.per, cap.window).unwrap_or(0);
     let soft = cap.enforcement == Enforcement::Soft;
     let kind = match cap.origin == CapOrigin::Codes {
         true => UnitKind::Numbered(0),

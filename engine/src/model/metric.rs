@@ -33,7 +33,7 @@ record! {
         /// Keeps a separate value for each `offer`, `category`, `channel`, or value of one event property
         /// (`properties.x`).
         pub group_by: Vec<Dimension> => "groupBy" = Vec::new(),
-        /// Read-only. The number of times that the metric's definition has changed. Each change restarts the metric.
+        /// Read-only. The number of times that the metric has restarted.
         pub generation: u32 => "generation" = 0,
     }
 }

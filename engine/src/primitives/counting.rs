@@ -34,6 +34,18 @@ pub fn rolling_ms(period: Period) -> i64 {
     }
 }
 
+/// Returns the length of a window in milliseconds, if it rolls.
+pub fn rolling_length(per: CapPer, window: CapWindow) -> Option<i64> {
+    let period = match per {
+        CapPer::Lifetime => return None,
+        CapPer::Hours(hours) => return Some(i64::from(hours) * HOUR_MS),
+        CapPer::Day => Period::Day,
+        CapPer::Week => Period::Week,
+        CapPer::Month => Period::Month,
+    };
+    (window == CapWindow::Rolling).then(|| rolling_ms(period))
+}
+
 /// Converts days of 24 hours to milliseconds, rounding and saturating.
 pub fn days_ms(days: f64) -> i64 {
     libm::round(days * DAY_MS as f64) as i64

@@ -43,8 +43,9 @@ pub(super) fn metric_value(
             Kept::Ever(tally) => vec![*tally],
             Kept::Period(span, tally) if now < span.until => vec![*tally],
             Kept::Period(..) => Vec::new(),
-            Kept::Rolling(ms, buckets) => {
-                buckets.iter().filter(|(at, _)| now.since_ms(*at) < *ms).map(|(_, tally)| *tally).collect()
+            Kept::Rolling(stored_ms, all) => {
+                let ms = metric.body.rolling_ms().unwrap_or(*stored_ms);
+                all.iter().filter(|(at, _)| now.since_ms(*at) < ms).map(|(_, number)| Tally::of(number)).collect()
             }
         };
         for one in counted {

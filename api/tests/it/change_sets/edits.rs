@@ -183,7 +183,7 @@ fn daily_cap() -> Value {
     json!({"scope": "global", "limit": 1000, "per": "day", "countOn": "conversion"})
 }
 
-/// Returns edits of one field: the entity's kind and id, the field and its value. The first eight are always accepted.
+/// Returns edits of one field: the entity's kind and id, the field and its value. The first nine are always accepted.
 fn edits() -> Vec<(&'static str, &'static str, &'static str, Value)> {
     let offer = |field, value| ("offers", "a", field, value);
     let metric = |field, value| ("behavioral-metrics", "m", field, value);
@@ -202,8 +202,9 @@ fn edits() -> Vec<(&'static str, &'static str, &'static str, Value)> {
         metric("status", json!("paused")),
         metric("description", json!("Revenue")),
         metric("outcomes", json!(["click", "conversion"])),
-        metric("outcomes", json!(["click"])),
         metric("aggregation", json!("max")),
+        metric("outcomes", json!(["click"])),
+        metric("aggregation", json!("count")),
         metric("per", json!("week")),
         offer("caps", json!([])),
         cap("per", json!("week")),
@@ -277,7 +278,7 @@ async fn check_edits(mut choices: Choices<'_>) {
             }
             Some(_) => try_edit(&shop, route, kind, id, json!({field: original})).await,
         };
-        assert_eq!(undone.is_some(), number < 8);
+        assert_eq!(undone.is_some(), number < 9);
         if edited.is_some() && undone.is_none() {
             shop.put("offers/a", json!({"caps": [daily_cap()], "restart": true})).await;
             orders_before_restart = orders;

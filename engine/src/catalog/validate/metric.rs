@@ -16,6 +16,7 @@ use crate::model::Entity;
 use crate::model::filter::{FilterCondition, FilterOperator};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
 use crate::model::policy::PolicyConfig;
+use crate::primitives::counting::rolling_length;
 use crate::value::Value;
 
 /// The names that metric filters can read besides properties, each with its kind.
@@ -72,7 +73,7 @@ impl Authored for BehavioralMetric {
         }
 
         let resumes = self.is_counting() && !before.is_counting();
-        self.generation = before.generation + u32::from(resumes || !self.counts_like(before));
+        self.generation = before.generation + u32::from(resumes || !self.continues(before));
     }
 
     fn restarted_counts(&self, tenant: &TenantCatalog, id: &str) -> Vec<String> {
@@ -93,15 +94,28 @@ impl Authored for BehavioralMetric {
 }
 
 impl BehavioralMetric {
-    /// Returns true if both metrics select, aggregate and group the same events in the same way.
-    fn counts_like(&self, other: &Self) -> bool {
+    /// Returns the length of the metric's window in milliseconds, if it rolls.
+    pub fn rolling_ms(&self) -> Option<i64> {
+        rolling_length(self.per, effective_window(self.per, self.window))
+    }
+
+    /// Returns true if the series that were stored for `other` hold all that this metric reads.
+    fn continues(&self, other: &Self) -> bool {
+        let is_window_covered = match (self.rolling_ms(), other.rolling_ms()) {
+            (Some(own), Some(stored)) => own <= stored,
+            (None, None) => self.per == other.per,
+            (Some(_), None) | (None, Some(_)) => false,
+        };
+
+        // A count stores no numbers, and the other aggregations skip the events that have none.
+        let is_count = |metric: &Self| metric.aggregation == Aggregation::Count;
+
         BTreeSet::from_iter(&self.outcomes) == BTreeSet::from_iter(&other.outcomes)
             && BTreeSet::from_iter(&self.events) == BTreeSet::from_iter(&other.events)
             && self.filters == other.filters
-            && self.aggregation == other.aggregation
+            && is_count(self) == is_count(other)
             && self.field == other.field
-            && self.per == other.per
-            && effective_window(self.per, self.window) == effective_window(other.per, other.window)
+            && is_window_covered
             && self.group_by == other.group_by
     }
 }

@@ -276,7 +276,9 @@ pub fn values<'a>(
     let active = catalog.metrics().iter().filter(|row| row.body.status == Status::Active);
     active.map(move |row| {
         let of = |group: &'a Group| {
-            let tally = metrics.and_then(|known| known.tally(row.key, row.body.generation, &GroupRef::of(group), now));
+            let tally = metrics.and_then(|known| {
+                known.tally(row.key, row.body.generation, &GroupRef::of(group), now, row.body.rolling_ms())
+            });
             (group, tally)
         };
         let worth = |tally| aggregate(row.body.aggregation, tally);

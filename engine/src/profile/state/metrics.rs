@@ -1,8 +1,10 @@
 //! The behavioral metrics of one profile, stored so that each metric's window can be read at any time.
 //!
 //! A series holds the counts of one metric for one group. A lifetime or calendar window is one tally, and a rolling
-//! window is a list of tallies by time. A tally has a count, sum, minimum and maximum, so it serves every aggregation.
+//! window is a list of occurrences. A tally has a count, sum, minimum and maximum, so it serves every aggregation.
 //! Sums are whole micro-units, so the order of events does not change them.
+
+mod occurrences;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,15 +15,12 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use crate::keys::{CategoryKey, ChannelKey, MetricKey, Micros, OfferKey};
-use crate::limits::METRIC_BUCKETS_PER_SERIES;
 use crate::model::metric::Aggregation;
 use crate::primitives::counting::Window;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
 
-/// When a rolling window's list of tallies grows too long, the tallies are merged by time interval. This is the number
-/// of intervals in one window.
-const GRAINS: i64 = 64;
+pub use occurrences::Occurrences;
 
 /// The group that a metric counts an occurrence in. All fields are `None` for a metric without `groupBy`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -102,7 +101,8 @@ fn spanning(one: Option<(Micros, Micros)>, other: Option<(Micros, Micros)>) -> O
 }
 
 impl Tally {
-    fn of(number: Micros) -> Self {
+    /// Returns the tally of one number.
+    pub fn of(number: Micros) -> Self {
         Tally { count: 1, sum: i128::from(number.0), least: number, most: number, settled: None }
     }
 
@@ -167,20 +167,21 @@ pub enum Kept {
     Ever(Tally),
     /// The tally of one calendar period.
     Period(Span, Tally),
-    /// The length of a rolling window in milliseconds, and its tallies by time, oldest first.
-    Rolling(i64, Vec<(Timestamp, Tally)>),
+    /// The length of a rolling window in milliseconds, and its occurrences. An edit can shorten the window.
+    Rolling(i64, Occurrences),
 }
 
 impl Kept {
+    /// Starts a series with the tally of one number.
     fn of(window: Window, tally: Tally, now: Timestamp) -> Self {
         match window {
             Window::Lifetime => Kept::Ever(tally),
             Window::Calendar(span) => Kept::Period(span, tally),
-            Window::Rolling { ms } => Kept::Rolling(ms, vec![(now, tally)]),
+            Window::Rolling { ms } => Kept::Rolling(ms, Occurrences::from_sorted(&[(now, tally.least)])),
         }
     }
 
-    /// Adds a tally. Returns false if the stored tallies are for another kind or length of window.
+    /// Adds the tally of one number. Returns false if the series is for another kind of window.
     fn add(&mut self, window: Window, tally: Tally, now: Timestamp) -> bool {
         match (self, window) {
             (Kept::Ever(all), Window::Lifetime) => *all = all.with(tally),
@@ -191,14 +192,9 @@ impl Kept {
                     (*span, *all) = (around, tally);
                 }
             }
-            (Kept::Rolling(length, buckets), Window::Rolling { ms }) if *length == ms => {
-                match buckets.binary_search_by_key(&now, |(at, _)| *at) {
-                    Ok(place) => buckets[place].1 = buckets[place].1.with(tally),
-                    Err(place) => buckets.insert(place, (now, tally)),
-                }
-                if buckets.len() > METRIC_BUCKETS_PER_SERIES {
-                    coarsen(buckets, (ms / GRAINS).max(1));
-                }
+            (Kept::Rolling(length, occurrences), Window::Rolling { ms }) => {
+                *length = ms.min(*length);
+                occurrences.insert((now, tally.least));
             }
             (Kept::Ever(_) | Kept::Period(..) | Kept::Rolling(..), _) => return false,
         }
@@ -213,45 +209,29 @@ impl Kept {
             (Kept::Period(span, all), Kept::Period(also, more)) if also.from >= span.until => {
                 (*span, *all) = (also, more);
             }
-            (Kept::Rolling(ms, buckets), Kept::Rolling(length, more)) if *ms == length => {
-                let mut all: BTreeMap<Timestamp, Tally> = buckets.drain(..).collect();
-                for (at, tally) in more {
-                    all.entry(at).and_modify(|known| *known = known.with(tally)).or_insert(tally);
-                }
-                buckets.extend(all);
-                if buckets.len() > METRIC_BUCKETS_PER_SERIES {
-                    coarsen(buckets, (length / GRAINS).max(1));
-                }
+            (Kept::Rolling(ms, occurrences), Kept::Rolling(length, more)) => {
+                *ms = length.min(*ms);
+                occurrences.take_in(&more);
             }
             (Kept::Ever(_) | Kept::Period(..) | Kept::Rolling(..), _) => {}
         }
     }
 
-    /// Returns the place of the tally that has counted an occurrence at time `at`.
-    fn place_of(&self, at: Timestamp) -> Option<usize> {
+    /// Returns the one tally of a window that does not roll.
+    fn tally_mut(&mut self) -> Option<&mut Tally> {
         match self {
-            Kept::Ever(_) => Some(0),
-            Kept::Period(span, _) => (span.from <= at).then_some(0),
-            // A bucket has the time of its last occurrence.
-            Kept::Rolling(_, buckets) => buckets.iter().position(|(last, _)| *last >= at),
+            Kept::Ever(tally) | Kept::Period(_, tally) => Some(tally),
+            Kept::Rolling(..) => None,
         }
     }
 
-    fn tally_mut(&mut self, place: usize) -> Option<&mut Tally> {
-        match self {
-            Kept::Ever(tally) | Kept::Period(_, tally) => (place == 0).then_some(tally),
-            Kept::Rolling(_, buckets) => buckets.get_mut(place).map(|(_, tally)| tally),
-        }
-    }
-
-    /// Returns the tally of the window at `now`.
-    fn at(&self, now: Timestamp) -> Option<Tally> {
+    /// Returns the tally of the window at `now`. `rolling_ms` is the present length of a rolling window.
+    fn at(&self, now: Timestamp, rolling_ms: Option<i64>) -> Option<Tally> {
         match self {
             Kept::Ever(all) => Some(*all),
             Kept::Period(span, all) => (now < span.until).then_some(*all),
-            Kept::Rolling(ms, buckets) => {
-                let inside = buckets.iter().rev().take_while(|(at, _)| now.since_ms(*at) < *ms);
-                inside.map(|(_, tally)| *tally).reduce(Tally::with)
+            Kept::Rolling(ms, occurrences) => {
+                occurrences.tally_after(now.plus_ms(rolling_ms.unwrap_or(*ms).saturating_neg()))
             }
         }
     }
@@ -260,7 +240,7 @@ impl Kept {
         match self {
             Kept::Ever(_) => false,
             Kept::Period(span, _) => span.until <= now,
-            Kept::Rolling(ms, buckets) => buckets.first().is_none_or(|(at, _)| now.since_ms(*at) >= *ms),
+            Kept::Rolling(ms, occurrences) => occurrences.iter().next().is_none_or(|(at, _)| now.since_ms(at) >= *ms),
         }
     }
 
@@ -269,10 +249,9 @@ impl Kept {
         match self {
             Kept::Ever(_) => true,
             Kept::Period(span, _) => now < span.until,
-            Kept::Rolling(ms, buckets) => {
-                let gone = buckets.partition_point(|(at, _)| now.since_ms(*at) >= *ms);
-                buckets.drain(..gone);
-                !buckets.is_empty()
+            Kept::Rolling(ms, occurrences) => {
+                occurrences.keep_after(now.plus_ms(ms.saturating_neg()));
+                !occurrences.is_empty()
             }
         }
     }
@@ -280,24 +259,9 @@ impl Kept {
     fn is_sound(&self) -> bool {
         match self {
             Kept::Ever(all) | Kept::Period(_, all) => all.count > 0,
-            Kept::Rolling(_, buckets) => {
-                buckets.iter().all(|(_, tally)| tally.count > 0)
-                    && buckets.windows(2).all(|pair| pair[0].0 < pair[1].0)
-                    && buckets.len() <= METRIC_BUCKETS_PER_SERIES
-            }
+            Kept::Rolling(..) => true,
         }
     }
-}
-
-/// Merges the tallies in each fixed interval of `grain` milliseconds into one, at the time of the latest.
-fn coarsen(buckets: &mut Vec<(Timestamp, Tally)>, grain: i64) {
-    buckets.dedup_by(|(at, tally), (last, all)| {
-        let is_same_interval = last.0.div_euclid(grain) == at.0.div_euclid(grain);
-        if is_same_interval {
-            (*last, *all) = (*at, all.with(*tally));
-        }
-        is_same_interval
-    });
 }
 
 /// All series of a profile, sorted by metric and group. A clone shares them.
@@ -338,17 +302,25 @@ impl Metrics {
     }
 
     /// Returns the tally of one group of `metric`, over the metric's window at `now`. Returns `None` if nothing was
-    /// counted in the window under this version (`generation`) of the metric's definition. O(log series + tallies).
-    pub fn tally(&self, metric: MetricKey, generation: u32, group: &GroupRef<'_>, now: Timestamp) -> Option<Tally> {
+    /// counted in the window under this version (`generation`) of the metric's definition. O(log series + chunks).
+    /// `rolling_ms` is the length of a rolling window, which may have been shortened since the series was written.
+    pub fn tally(
+        &self,
+        metric: MetricKey,
+        generation: u32,
+        group: &GroupRef<'_>,
+        now: Timestamp,
+        rolling_ms: Option<i64>,
+    ) -> Option<Tally> {
         let place = self
             .series()
             .binary_search_by(|series| (series.metric, GroupRef::of(&series.group)).cmp(&(metric, *group)));
         let series = &self.series()[place.ok()?];
-        (series.generation == generation).then(|| series.kept.at(now)).flatten()
+        (series.generation == generation).then(|| series.kept.at(now, rolling_ms)).flatten()
     }
 
     /// Adds one event or outcome to the stored values (series) of the metric and group that `feed` names. Ignores an
-    /// update for an outdated version of the metric. `now` can be any time in the metric's window. O(series + tallies).
+    /// update for an outdated version of the metric. `now` can be any time in the metric's window. O(series + chunks).
     pub(crate) fn feed(&mut self, feed: &Feed, now: Timestamp) {
         let mut tally = Tally::of(feed.number);
         tally.settle(feed.number);
@@ -379,17 +351,18 @@ impl Metrics {
         }
     }
 
-    /// Returns the places of the series and of the tally that have counted an occurrence at time `at`.
-    fn find(&self, feed: &Feed, at: Timestamp) -> Option<(usize, usize)> {
+    /// Returns the place of the series that has counted an occurrence at time `at`.
+    fn find(&self, feed: &Feed, at: Timestamp) -> Option<usize> {
         let place = self.series().binary_search_by(|series| key(series).cmp(&(feed.metric, &feed.group))).ok()?;
         let series = Some(&self.series()[place]).filter(|series| series.generation == feed.generation)?;
-        Some((place, series.kept.place_of(at)?))
+        let is_of_earlier_period = matches!(series.kept, Kept::Period(span, _) if at < span.from);
+        (!is_of_earlier_period).then_some(place)
     }
 
     /// Notes that the occurrence of an order at time `at` can no longer change.
     pub(crate) fn settle(&mut self, feed: &Feed, at: Timestamp) {
-        if let Some((series, place)) = self.find(feed, at)
-            && let Some(tally) = self.series_mut()[series].kept.tally_mut(place)
+        if let Some(place) = self.find(feed, at)
+            && let Some(tally) = self.series_mut()[place].kept.tally_mut()
         {
             tally.settle(feed.number);
         }
@@ -406,24 +379,15 @@ impl Metrics {
     }
 
     /// Undoes a [`Metrics::feed`] at time `at`, which must still be in the window. Returns true if the series'
-    /// minimum or maximum may now be out of date. O(series + tallies).
+    /// minimum or maximum may now be out of date. O(series + chunks).
     pub(crate) fn retract(&mut self, feed: &Feed, at: Timestamp) -> bool {
-        let Some((place, bucket)) = self.find(feed, at) else { return false };
+        let Some(place) = self.find(feed, at) else { return false };
 
         let (has_lost_extreme, is_empty) = match &mut self.series_mut()[place].kept {
             Kept::Ever(tally) | Kept::Period(_, tally) => (tally.remove(feed.number), tally.count == 0),
-            Kept::Rolling(_, buckets) => {
-                let (_, tally) = &mut buckets[bucket];
-                let has_lost_extreme = tally.remove(feed.number);
-
-                // A late occurrence can have its own bucket among merged ones. No part of the sum may go with it.
-                let (rest, settled) = if tally.count == 0 { (tally.sum, tally.settled) } else { (0, None) };
-                buckets.retain(|(_, tally)| tally.count > 0);
-                if let Some((_, next)) = buckets.iter_mut().find(|(last, _)| *last >= at) {
-                    next.sum = next.sum.saturating_add(rest);
-                    next.settled = spanning(next.settled, settled);
-                }
-                (has_lost_extreme, buckets.is_empty())
+            Kept::Rolling(_, occurrences) => {
+                occurrences.remove((at, feed.number));
+                (false, occurrences.is_empty())
             }
         };
 
@@ -442,14 +406,11 @@ impl Metrics {
             *range = spanning(*range, Some((feed.number, feed.number)));
         }
 
-        for (index, series) in self.series_mut().iter_mut().enumerate() {
-            for place in 0.. {
-                let Some(tally) = series.kept.tally_mut(place) else { break };
-
-                // The orders of a merged bucket may all be found in an earlier one, which a late occurrence has opened.
-                let mean = Micros((tally.sum / i128::from(tally.count.max(1))) as i64);
-                let of_orders = ranges.get(&(index, place)).copied().flatten();
-                (tally.least, tally.most) = spanning(tally.settled, of_orders).unwrap_or((mean, mean));
+        for (place, series) in self.series_mut().iter_mut().enumerate() {
+            let Some(tally) = series.kept.tally_mut() else { continue };
+            let of_orders = ranges.get(&place).copied().flatten();
+            if let Some(range) = spanning(tally.settled, of_orders) {
+                (tally.least, tally.most) = range;
             }
         }
     }
@@ -469,9 +430,15 @@ impl Metrics {
 
     /// Returns the values at `now` of the series that `is_wanted` selects. Each is copied as a series with one tally
     /// that never expires.
-    pub(crate) fn frozen(&self, now: Timestamp, is_wanted: impl Fn(&Series) -> bool) -> Vec<Series> {
+    pub(crate) fn frozen(
+        &self,
+        now: Timestamp,
+        rolling_ms: impl Fn(MetricKey) -> Option<i64>,
+        is_wanted: impl Fn(&Series) -> bool,
+    ) -> Vec<Series> {
         let freeze = |series: &Series| {
-            Some(Series { kept: Kept::Ever(series.kept.at(now)?), group: series.group.clone(), ..*series })
+            let tally = series.kept.at(now, rolling_ms(series.metric))?;
+            Some(Series { kept: Kept::Ever(tally), group: series.group.clone(), ..*series })
         };
         self.series().iter().filter(|series| is_wanted(series)).filter_map(freeze).collect()
     }
@@ -508,11 +475,11 @@ impl Metrics {
     /// Returns an upper bound on the decoded size of all series, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let beyond = |series: &Series| {
-            let buckets = match &series.kept {
+            let occurrences = match &series.kept {
                 Kept::Ever(_) | Kept::Period(..) => 0,
-                Kept::Rolling(_, buckets) => size_of_val(buckets.as_slice()),
+                Kept::Rolling(_, occurrences) => occurrences.weight(),
             };
-            buckets + series.group.property.as_ref().map_or(0, |name| name.len())
+            occurrences + series.group.property.as_ref().map_or(0, |name| name.len())
         };
         size_of_val(self.series()) + self.series().iter().map(beyond).sum::<usize>()
     }

@@ -4,7 +4,6 @@ use proptest::prelude::*;
 
 use crate::calendar::{Calendar, WeekStart};
 use crate::keys::*;
-use crate::limits::METRIC_BUCKETS_PER_SERIES;
 use crate::model::metric::Aggregation;
 use crate::primitives::counting::Window;
 use crate::profile::apply::{Outcome, Refusal, Responded, apply};
@@ -77,16 +76,16 @@ fn run(state: &mut ShardState, command: &ShardCommand) -> Outcome {
 fn tally(reader: &impl StateReader, metric: u32, of: u32, now: Timestamp) -> Option<Tally> {
     let metrics = reader.profile(&ann()).and_then(Profile::metrics)?;
     let offer = group(of).offer;
-    metrics.tally(MetricKey(metric), GENERATION, &GroupRef { offer, ..GroupRef::default() }, now)
+    metrics.tally(MetricKey(metric), GENERATION, &GroupRef { offer, ..GroupRef::default() }, now, None)
 }
 
-/// Tallies the events in the window of `metric` at `now`, extended `more` further back.
-fn added_up(past: &[(Timestamp, u32, i64)], metric: u32, of: u32, now: Timestamp, more: i64) -> Option<Tally> {
+/// Tallies the events in the window of `metric` at `now`.
+fn added_up(past: &[(Timestamp, u32, i64)], metric: u32, of: u32, now: Timestamp) -> Option<Tally> {
     let window = window(metric, now);
     let inside = |at: Timestamp| match window {
         Window::Lifetime => true,
         Window::Calendar(span) => span.contains(at),
-        Window::Rolling { ms } => now.since_ms(at) < ms + more,
+        Window::Rolling { ms } => now.since_ms(at) < ms,
     };
     let numbers: Vec<i64> = past.iter().filter(|(at, group, _)| inside(*at) && *group == of).map(|it| it.2).collect();
     let least = numbers.iter().min()?;
@@ -94,7 +93,8 @@ fn added_up(past: &[(Timestamp, u32, i64)], metric: u32, of: u32, now: Timestamp
     let sum = numbers.iter().map(|number| i128::from(*number)).sum();
     let least = Micros(*least);
     let most = Micros(*most);
-    Some(Tally { count: numbers.len() as u64, sum, least, most, settled: Some((least, most)) })
+    let settled = (!matches!(window, Window::Rolling { .. })).then_some((least, most));
+    Some(Tally { count: numbers.len() as u64, sum, least, most, settled })
 }
 
 /// Waits, what they happened to, numbers; and waits before it is looked at.
@@ -108,7 +108,7 @@ proptest! {
 
     #[test]
     fn metrics_are_what_happened_in_their_window(
-        past in pasts(METRIC_BUCKETS_PER_SERIES / 2, 4 * DAY_MS), waits in prop::collection::vec(0..5 * DAY_MS, 1..6),
+        past in pasts(64, 4 * DAY_MS), waits in prop::collection::vec(0..5 * DAY_MS, 1..6),
     ) {
         let mut state = ShardState::new();
         let mut now = START;
@@ -122,7 +122,7 @@ proptest! {
             prop_assert_eq!(&foreseen, &Outcome::Responded(Responded::default()));
             happened.push((now, of, number));
             for metric in 0..METRICS {
-                let expected = added_up(&happened, metric, of, now, 0);
+                let expected = added_up(&happened, metric, of, now);
                 prop_assert_eq!(tally(&overlay.view(&state), metric, of, now), expected, "metric {} pending", metric);
             }
             prop_assert_eq!(run(&mut state, &command), foreseen);
@@ -130,7 +130,7 @@ proptest! {
             // A retry counts once.
             prop_assert_eq!(run(&mut state, &command), Outcome::Responded(Responded { duplicate: true, ..Responded::default() }));
             for metric in 0..METRICS {
-                prop_assert_eq!(tally(&state, metric, of, now), added_up(&happened, metric, of, now, 0), "metric {}", metric);
+                prop_assert_eq!(tally(&state, metric, of, now), added_up(&happened, metric, of, now), "metric {}", metric);
             }
         }
         let restored = ShardState::decode_chunks(state.encode_chunks()).unwrap();
@@ -139,7 +139,7 @@ proptest! {
             now = now.plus_ms(wait);
             for metric in 0..METRICS {
                 for of in 0..3 {
-                    let expected = added_up(&happened, metric, of, now, 0);
+                    let expected = added_up(&happened, metric, of, now);
                     prop_assert_eq!(tally(&state, metric, of, now), expected, "metric {} of {}", metric, of);
                     prop_assert_eq!(tally(&restored, metric, of, now), expected);
                 }
@@ -152,7 +152,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(2)))]
 
     #[test]
-    fn a_crowded_rolling_window_reaches_at_most_a_64th_too_far_back(past in pasts(800, HOUR_MS / 12)) {
+    fn a_crowded_rolling_window_is_exact(past in pasts(800, HOUR_MS / 12)) {
         let mut state = ShardState::new();
         let mut now = START;
         let mut happened = Vec::new();
@@ -163,16 +163,8 @@ proptest! {
             if key % 8 > 0 {
                 continue;
             }
-            let count = |tally: Option<Tally>| tally.map_or(0, |tally| tally.count);
             for metric in 0..METRICS {
-                let found = tally(&state, metric, of, now);
-                let exact = added_up(&happened, metric, of, now, 0);
-                let Window::Rolling { ms } = window(metric, now) else {
-                    prop_assert_eq!(found, exact);
-                    continue;
-                };
-                let most = added_up(&happened, metric, of, now, ms / 64);
-                prop_assert!(count(exact) <= count(found) && count(found) <= count(most), "{:?} {:?} {:?}", exact, found, most);
+                prop_assert_eq!(tally(&state, metric, of, now), added_up(&happened, metric, of, now));
             }
         }
         let series = state.profile(&ann()).and_then(Profile::metrics).map_or(0, |metrics| metrics.series().len());
@@ -226,7 +218,7 @@ fn full_metrics_refuse_a_new_group_and_forget_none() {
 
     let metrics = state.profile(&ann()).and_then(Profile::metrics).unwrap();
     assert_eq!(metrics.series().len(), accepted as usize * 100);
-    assert_eq!(metrics.tally(MetricKey(7), GENERATION, &GroupRef::of(&feed(0).group), START).unwrap().count, 2);
+    assert_eq!(metrics.tally(MetricKey(7), GENERATION, &GroupRef::of(&feed(0).group), START, None).unwrap().count, 2);
     assert_eq!(ShardState::decode_chunks(state.encode_chunks()).unwrap().hash(), state.hash());
 }
 

@@ -15,7 +15,9 @@ use crate::value::Value;
 /// A behavioral metric that is not archived.
 #[derive(Clone, Debug)]
 pub struct Metric {
-    key: MetricKey,
+    pub(crate) key: MetricKey,
+    /// The length of the window, if it rolls.
+    pub(crate) rolling_ms: Option<i64>,
     generation: u32,
     aggregation: Aggregation,
     by_offer: bool,
@@ -38,6 +40,7 @@ pub(crate) fn compile(catalog: &TenantCatalog) -> Box<[Metric]> {
         let by = |dimension: &Dimension| row.body.group_by.contains(dimension);
         Metric {
             key: row.key,
+            rolling_ms: row.body.rolling_ms(),
             generation: row.body.generation,
             aggregation: row.body.aggregation,
             by_offer: by(&Dimension::Offer),
@@ -71,7 +74,7 @@ impl Measures<'_> {
     }
 
     /// Returns the value of a metric for the offer `candidate`, or null if the metric is archived.
-    /// O(log metrics + log series + buckets).
+    /// O(log metrics + log series + chunks).
     pub(crate) fn value(&self, reading: &Reading, candidate: Option<(OfferKey, Option<CategoryKey>)>) -> Value {
         let Ok(place) = self.metrics.binary_search_by_key(&reading.metric, |metric| metric.key) else {
             return Value::Null;
@@ -85,7 +88,8 @@ impl Measures<'_> {
         };
         // Nothing is counted under no category or no channel.
         let known = self.profile.and_then(Profile::metrics).filter(|_| !self.hides(metric.key));
-        let tally = known.and_then(|known| known.tally(metric.key, metric.generation, &group, self.now));
+        let tally =
+            known.and_then(|known| known.tally(metric.key, metric.generation, &group, self.now, metric.rolling_ms));
         aggregate(metric.aggregation, tally)
     }
 }

@@ -204,7 +204,7 @@ impl<'a> Names<'a> {
         let tallies = match &series.kept {
             Kept::Ever(tally) => vec![entry(None, None, tally)],
             Kept::Period(span, tally) => vec![entry(None, Some(*span), tally)],
-            Kept::Rolling(_, buckets) => buckets.iter().map(|(at, tally)| entry(Some(*at), None, tally)).collect(),
+            Kept::Rolling(_, all) => all.iter().map(|(at, number)| entry(Some(at), None, &Tally::of(number))).collect(),
         };
         SeriesEntry {
             metric: self.catalog.metrics().get(series.metric).map(|row| row.body.name.as_str()),

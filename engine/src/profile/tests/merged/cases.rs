@@ -138,7 +138,7 @@ fn a_profile_that_comes_from_a_shard_whose_clock_runs_ahead_can_be_stored_and_co
         assert_eq!(restored.hash(), target.hash());
         for metric in 0..3 {
             let metrics = restored.profile(&id("ann")).unwrap().metrics().unwrap();
-            let tally = metrics.tally(MetricKey(metric), 1, &GroupRef::default(), now).unwrap();
+            let tally = metrics.tally(MetricKey(metric), 1, &GroupRef::default(), now, None).unwrap();
             assert_eq!((tally.count, tally.sum), (2, 5), "{ahead} ms ahead, metric {metric}");
         }
     }
