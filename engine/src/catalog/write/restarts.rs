@@ -84,7 +84,7 @@ impl TenantCatalog {
         let new = self.normalized_caps(offer);
         let mut restarted = Vec::new();
         for (cap, predecessor) in new.iter().zip(predecessors(&new, old)) {
-            if predecessor.is_none() && !cap.is_covered_by_history() && was_counted(cap) {
+            if predecessor.is_none() && !cap.is_covered_by_history(self.quotas().history_ms()) && was_counted(cap) {
                 restarted.push(format!("the cap {}", cap.key));
             }
         }
@@ -128,7 +128,8 @@ impl TenantCatalog {
         let Some(offer) = self.offers.key_of(id).filter(|_| has_past) else { return Vec::new() };
 
         let new = self.caps(offer).iter().filter(|cap| cap.cap.0 >= before.state.next_cap);
-        let restarted = new.filter(|cap| cap.origin != CapOrigin::Codes && !cap.is_covered_by_history());
+        let restarted =
+            new.filter(|cap| cap.origin != CapOrigin::Codes && !cap.is_covered_by_history(self.quotas().history_ms()));
         restarted.map(|cap| format!("its cap {} does not count all earlier events", cap.key)).collect()
     }
 }

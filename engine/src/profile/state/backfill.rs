@@ -29,8 +29,9 @@ impl Backfill {
     /// Counts the uses in `window` that are in the profile's history but not in the cap's counter. O(history).
     pub fn uses(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
         let in_history = match self.count_on {
-            // Decisions are not kept, but each impression had one.
-            CountEvent::Impression | CountEvent::Decision => self.impressions(profile, window, now),
+            // The history has no decisions, and no placements of outcomes. Such caps change only with a restart.
+            CountEvent::Decision => 0,
+            CountEvent::Impression => self.impressions(profile, window, now),
             CountEvent::Outcome(_) if self.placement.is_some() => 0,
             CountEvent::Outcome(outcome) => {
                 let records =
