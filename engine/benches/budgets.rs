@@ -48,6 +48,7 @@ pub fn add(load: &mut Workload, pacing: Pacing) -> ShardState {
             quote: (pacing != Pacing::Asap).then_some(Quote { number: 0, worth, morning: worth }),
             kind: Default::default(),
             is_sold_out: false,
+            edition: Default::default(),
         };
         shard.put_account(account, EscrowAccount::open(&message, NOW));
     }

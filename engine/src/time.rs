@@ -81,6 +81,9 @@ impl Span {
     /// The span that covers all time.
     pub const ALWAYS: Span = Span { from: Timestamp(i64::MIN), until: Timestamp::FOREVER };
 
+    /// The empty span after all time.
+    pub const NEVER: Span = Span { from: Timestamp::FOREVER, until: Timestamp::FOREVER };
+
     /// Returns true if the span contains `at`.
     pub fn contains(&self, at: Timestamp) -> bool {
         self.from <= at && at < self.until

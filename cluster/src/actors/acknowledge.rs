@@ -161,6 +161,7 @@ mod tests {
             quote: None,
             kind: Default::default(),
             is_sold_out: false,
+            edition: Default::default(),
         }
     }
 

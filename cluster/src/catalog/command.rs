@@ -232,7 +232,15 @@ mod tests {
             (
                 MetaOp::Open(vec![(
                     account,
-                    Terms { limit: 100, span, unit: 1, cooling_ms: 0, soft: true, kind: Default::default() },
+                    Terms {
+                        limit: 100,
+                        span,
+                        unit: 1,
+                        cooling_ms: 0,
+                        soft: true,
+                        kind: Default::default(),
+                        edition: 0,
+                    },
                     None,
                 )]),
                 &[2, 1, 1, 2, 3, 100, 0, 2, 1, 0, 1, 0, 0],

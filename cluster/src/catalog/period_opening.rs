@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use proffer_engine::budget::ledger::{Account, AccountState, Ledger};
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::calendar::Calendar;
-use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::periods::{Opening, next_opening, period_of, terms_of, timetable_of};
+use proffer_engine::catalog::{CapDefinition, TenantCatalog};
 use proffer_engine::keys::{OfferKey, TenantId};
 use proffer_engine::limits::OPEN_AHEAD_MS;
 use proffer_engine::model::offer::Pacing;
-use proffer_engine::time::Timestamp;
+use proffer_engine::time::{Span, Timestamp};
 
 use crate::catalog::command::Opened;
 use crate::catalog::state::{MetaState, global_caps};
@@ -51,6 +51,7 @@ impl PeriodOpenings {
             let last = ledger.accounts_of(number, cap.cap).next_back();
             match (last, period_of(cap)) {
                 (None, _) => Some(Timestamp(i64::MIN)),
+                (Some((_, account)), _) if account.edition() < cap.edition => Some(Timestamp(i64::MIN)),
                 (Some(_), None) => None,
                 (Some((_, account)), Some(_)) => Some(account.span().until.plus_ms(-OPEN_AHEAD_MS)),
             }
@@ -79,7 +80,17 @@ impl PeriodOpenings {
     }
 }
 
+/// Returns the period of `cap` that contains `at`. No period follows a lifetime.
+fn span_at(calendar: &Calendar, cap: &CapDefinition, at: Timestamp) -> Span {
+    match period_of(cap) {
+        Some(period) => calendar.span_at(period, at),
+        None if at == Timestamp::FOREVER => Span::NEVER,
+        None => Span::ALWAYS,
+    }
+}
+
 /// Returns the budget accounts to open for an offer, plus its open paced accounts, whose timetables may have changed.
+/// After a change of a cap's period, its running accounts are listed with their new spans.
 pub fn to_open(
     catalog: &TenantCatalog,
     calendar: &Calendar,
@@ -91,17 +102,36 @@ pub fn to_open(
     let mut open = Vec::new();
     for cap in global_caps(catalog, offer) {
         let opened = |id, span| {
-            let pacer = ledger.account(id).and_then(Account::pacer);
-            let timetable =
-                catalog.offers().get(offer).and_then(|offer| timetable_of(calendar, offer, cap, span, pacer, now));
+            let pacer = ledger.account(id).filter(|account| account.edition() == cap.edition).and_then(Account::pacer);
+            let timetable = catalog
+                .offers()
+                .get(offer)
+                .filter(|_| span != Span::NEVER)
+                .and_then(|offer| timetable_of(calendar, offer, cap, span, pacer, now));
             (id, terms_of(cap, span), timetable)
         };
+
+        let latest = ledger.accounts_of(tenant, cap.cap).next_back();
+        let mut last = latest.map(|(id, account)| Opening { ordinal: id.ordinal, span: account.span() });
         let running = ledger.accounts_of(tenant, cap.cap).filter(|(_, account)| account.state() == AccountState::Open);
-        open.extend(running.filter(|_| cap.pacing != Pacing::Asap).map(|(id, account)| opened(id, account.span())));
-        let mut last = ledger
-            .accounts_of(tenant, cap.cap)
-            .next_back()
-            .map(|(id, account)| Opening { ordinal: id.ordinal, span: account.span() });
+
+        if let Some((latest, _)) = latest.filter(|(_, account)| account.edition() < cap.edition) {
+            let mut ids: Vec<_> = running.filter(|(_, account)| now < account.span().until).map(|(id, _)| id).collect();
+            if ids.is_empty() {
+                ids.push(AccountId { ordinal: latest.ordinal + 1, ..latest });
+            }
+
+            let mut start = now;
+            for id in ids {
+                let span = span_at(calendar, cap, start);
+                open.push(opened(id, span));
+                last = Some(Opening { ordinal: id.ordinal, span });
+                start = span.until;
+            }
+        } else if cap.pacing != Pacing::Asap {
+            open.extend(running.map(|(id, account)| opened(id, account.span())));
+        }
+
         // The period of now, and the next one if it is close.
         for _ in 0..2 {
             let Some(next) = next_opening(|at| calendar.frame(at), period_of(cap), last, now) else { break };

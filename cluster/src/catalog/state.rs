@@ -389,7 +389,15 @@ mod tests {
             group.change(Op::Create { kind: EntityKind::Offer, id: "one".to_owned(), body });
             group.apply(MetaOp::Open(vec![(
                 ACCOUNT,
-                Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() },
+                Terms {
+                    limit,
+                    span: Span::ALWAYS,
+                    unit: 1,
+                    cooling_ms: 0,
+                    soft: false,
+                    kind: Default::default(),
+                    edition: 0,
+                },
                 None,
             )]));
             group

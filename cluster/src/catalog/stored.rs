@@ -124,6 +124,7 @@ mod tests {
                 cooling_ms: 0,
                 soft: false,
                 kind: Default::default(),
+                edition: 0,
             };
             // A strict account starts without shards, whatever their number.
             ledger.open(account(cap), terms, 1).unwrap();

@@ -113,13 +113,7 @@ impl EscrowClient {
             }
             ShardOp::Tick => self.note_due(state, (*now).max(state.log_time())),
             ShardOp::Lapse(through) => self.note_due(state, (*now).max(state.log_time()).min(*through)),
-            ShardOp::Escrow { messages, .. } => {
-                for message in messages {
-                    self.touched.insert(message.account);
-                    self.requested.remove(&message.account);
-                    self.note_recall(message);
-                }
-            }
+            ShardOp::Escrow { messages, .. } => messages.iter().for_each(|message| self.note_totals(state, message)),
             ShardOp::Merge(merge) => {
                 self.note_held(state, &merge.tenant, &merge.customer);
                 let held = match &merge.step {
@@ -152,6 +146,22 @@ impl EscrowClient {
             | ShardOp::KeepUpEvidence { .. }
             | ShardOp::Log(_)
             | ShardOp::Handover(_) => {}
+        }
+    }
+
+    fn note_totals(&mut self, state: &ShardState, message: &EscrowMessage) {
+        let id = message.account;
+        let held = state.account(id);
+        self.touched.insert(id);
+        self.note_recall(message);
+
+        let grows = held.is_none_or(|held| message.granted > held.granted_seen());
+        let is_answered = (grows || !message.edition.may_grant) && self.requested.remove(&id);
+
+        // The ledger awaits the past of a new period. Counting it also returns a grant that has just arrived.
+        if held.map_or(message.edition.has_past, |held| held.must_recount(message)) {
+            self.note_returns([id].into_iter());
+            self.wanted.extend(is_answered.then_some(id));
         }
     }
 
@@ -216,6 +226,11 @@ impl EscrowClient {
 
     /// Returns the urgent reports for the ledger, which return units or request more.
     pub fn reports(&mut self, state: &ShardState) -> Vec<EscrowReport> {
+        // After a change of period, the current account takes back the units of earlier ones.
+        let current = self.refunded.iter().filter_map(|id| state.current_account(id.tenant, id.cap, state.log_time()));
+        let current: Vec<_> = current.map(|(id, _)| id).filter(|id| !self.refunded.contains(id)).collect();
+        self.note_returns(current.into_iter());
+
         let used = std::mem::take(&mut self.used);
         let refunded = std::mem::take(&mut self.refunded);
         let mut touched = std::mem::take(&mut self.touched);
@@ -328,6 +343,8 @@ impl EscrowClient {
             if grows {
                 self.empty.remove(&id);
                 self.wanted.remove(&id);
+            } else if message.edition.may_grant {
+                self.empty.remove(&id);
             } else if self.requested.remove(&id) && message.soft.is_none() {
                 self.empty.insert(id);
             }
@@ -340,7 +357,7 @@ impl EscrowClient {
                 None => !message.closed,
                 Some(account) => {
                     grows
-                        || message.closed
+                        || message.closed && !awaits_heir(reader, &message)
                         || message.span.until < account.span().until
                         || account.learns_from(&message)
                         || (is_new && account.free() > 0)
@@ -419,6 +436,12 @@ fn global(account: &TakeAccount) -> Option<AccountId> {
     }
 }
 
+/// Returns true if the shard must keep a closed account, because no later one can take over its daily totals yet.
+fn awaits_heir(reader: &impl StateReader, message: &EscrowMessage) -> bool {
+    let id = message.account;
+    message.edition.continues && reader.accounts_of(id.tenant, id.cap).iter().all(|other| *other <= id)
+}
+
 #[cfg(test)]
 mod tests {
     use proffer_engine::keys::CapKey;
@@ -444,6 +467,7 @@ mod tests {
             quote: None,
             kind: Default::default(),
             is_sold_out: false,
+            edition: Default::default(),
         }
     }
 

@@ -49,6 +49,7 @@ impl ShardLeader {
         &mut self,
         RecordRequest { event, call, erasure_digest }: &RecordRequest,
         attempts: &Attempts,
+        stage: &CallStage,
         leader: Leader,
     ) -> Result<Step, Error> {
         let in_force = self.context.views.load();
@@ -93,9 +94,12 @@ impl ShardLeader {
         let (op, missed) = op?;
         self.escrow_client.want(&missed);
         // Without a unit, the outcome would be past a cap whose pool still has some.
-        if !attempts.waited && self.escrow_client.may_have(&missed) {
+        // A grant can be gone before the call resumes, so the call asks again until its time is up.
+        let wait = Duration::from_millis(if attempts.waited { 0 } else { OUTCOME_WAIT_MS });
+        let until = if let CallStage::AwaitsUnits(until) = stage { *until } else { self.now.instant + wait };
+        if self.now.instant < until && self.escrow_client.may_have(&missed) {
             self.report_changes();
-            return Ok(Step::Wait(CallStage::AwaitsUnits(self.now.instant + Duration::from_millis(OUTCOME_WAIT_MS))));
+            return Ok(Step::Wait(CallStage::AwaitsUnits(until)));
         }
         Ok(Step::Record(op, in_force.revision))
     }

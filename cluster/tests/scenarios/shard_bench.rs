@@ -235,6 +235,7 @@ impl Bench {
             quote: None,
             kind: Default::default(),
             is_sold_out: false,
+            edition: Default::default(),
         }
     }
 }

@@ -5,11 +5,12 @@ use std::ops::Range;
 
 use bincode::{Decode, Encode};
 
+use crate::budget::daily::DailyTotals;
 use crate::budget::ledger::Totals;
 use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms, UnitKind};
 use crate::budget::worth::{PacingReport, Quote, Scored, Worth};
 use crate::limits::COOLING_BUCKETS;
-use crate::time::{SECOND_MS, Span, Timestamp};
+use crate::time::{Day, SECOND_MS, Span, Timestamp};
 
 /// The most that a shard counts past a soft limit, so that the sum over all shards cannot overflow.
 const EXCESS_MAX: u64 = 1 << 54;
@@ -52,6 +53,12 @@ pub struct EscrowAccount {
     kind: UnitKind,
     /// See [`EscrowMessage::is_sold_out`].
     is_sold_out: bool,
+    /// The number of the cap's edition that the shard has counted for; 0 until it has counted a past that is due.
+    edition: u32,
+    /// True if the shard has counted the account's past.
+    is_recounted: bool,
+    /// The spending of this account, and of the cap's earlier accounts that the shard has forgotten.
+    daily: DailyTotals,
 }
 
 /// A shard's report to the ledger about an account. It holds only totals, so it may be lost, duplicated or reordered.
@@ -132,6 +139,9 @@ impl EscrowAccount {
             net_loans: 0,
             kind: message.kind,
             is_sold_out: message.is_sold_out,
+            edition: if message.edition.has_past { 0 } else { message.edition.number },
+            is_recounted: false,
+            daily: DailyTotals::default(),
         };
         account.receive(message, now);
         account
@@ -139,13 +149,15 @@ impl EscrowAccount {
 
     /// Creates the account for a shard after a forced recovery. The lost replicas may have spent every unit that the
     /// ledger's totals (`given`) show as granted and not returned, so all such units count as spent at `spent_by`.
-    /// `known` is the surviving copy of the account; only its end time, minted units and loans are used.
+    /// `known` is the surviving copy of the account; its end time, minted units, loans and daily totals are used.
     pub fn inherit(message: &EscrowMessage, given: Totals, known: Option<&EscrowAccount>, spent_by: Timestamp) -> Self {
         let Totals { granted, returned, minted, lent } = given;
         let mut account =
             EscrowAccount::open(&EscrowMessage { granted: 0, recall: Recall::Nothing, ..*message }, spent_by);
         if let Some(known) = known {
-            account.span.until = account.span.until.min(known.span.until);
+            if known.edition == message.edition.number {
+                account.span.until = account.span.until.min(known.span.until);
+            }
             account.net_loans = known.net_loans;
         }
         account.minted = minted.max(known.map_or(0, |known| known.minted));
@@ -160,7 +172,61 @@ impl EscrowAccount {
         account.reserved = account.free();
         account.confirm(account.reserved, spent_by);
         account.recent = (Timestamp(i64::MIN), 0, 0);
+
+        account.daily = known.map(|known| known.daily.clone()).unwrap_or_default();
+        let lost = account.counted() - known.map_or(0, EscrowAccount::counted);
+        if lost > 0 {
+            account.daily.correct(lost, spent_by.min(account.span.until.plus_ms(-1)));
+        }
         account
+    }
+
+    /// Returns the units that the shard counts as spent in the period, without loans.
+    pub(crate) fn counted(&self) -> i128 {
+        self.spent - self.net_loans
+    }
+
+    /// Returns true if `message` gives the account a period whose past the shard has not counted.
+    pub fn must_recount(&self, message: &EscrowMessage) -> bool {
+        message.edition.number > self.edition
+    }
+
+    /// Moves the account to the period of `message`, in which the shard has `spent` so much. Reservations stay.
+    /// The shard mints or returns the difference, and returns its free units, because the past may leave none.
+    pub(crate) fn recount(&mut self, message: &EscrowMessage, spent: i128, now: Timestamp) {
+        self.span = message.span;
+        self.edition = message.edition.number;
+        self.is_recounted = true;
+
+        let difference = spent - self.counted();
+        self.spent += difference;
+        self.minted += units(difference);
+        self.returned += units(-difference);
+
+        self.receive(&EscrowMessage { recall: Recall::All, ..*message }, now);
+    }
+
+    /// Ends the account if `other`, an account of a later edition of its cap, has taken over some of its period.
+    pub(crate) fn yield_to(&mut self, other: &EscrowAccount, now: Timestamp) {
+        if self.edition < other.edition && self.span.overlaps(&other.span) {
+            self.span.until = self.span.until.min(now);
+            self.advance_time(now);
+        }
+    }
+
+    /// Returns the part of the account's daily totals that lies in `span`.
+    pub(crate) fn spent_within(&self, span: Span) -> i128 {
+        self.daily.within(span)
+    }
+
+    /// Takes over the daily totals of an earlier account that the shard forgets.
+    pub(crate) fn keep_past_of(&mut self, earlier: &EscrowAccount) {
+        self.daily.take_in(&earlier.daily);
+    }
+
+    /// Sets the tenant's date, on which the next units are spent.
+    pub(crate) fn set_today(&mut self, today: Day) {
+        self.daily.set_today(today);
     }
 
     /// Applies a message from the ledger. The account keeps the larger total of granted units and the earlier end of
@@ -172,7 +238,9 @@ impl EscrowAccount {
             self.kind = message.kind;
         }
 
-        self.span.until = self.span.until.min(message.span.until);
+        if message.edition.number == self.edition {
+            self.span.until = self.span.until.min(message.span.until);
+        }
         if self.is_newer_quote(message) {
             self.quote = message.quote;
         }
@@ -382,6 +450,7 @@ impl EscrowAccount {
         self.note_use(amount, now);
         if self.cooling_ms == 0 {
             self.spent += i128::from(amount);
+            self.daily.spend(amount.into(), now);
             return;
         }
         self.cool(amount, self.cooled_at(now));
@@ -414,6 +483,10 @@ impl EscrowAccount {
             soft,
             scored: Scored::default(),
             net_loans: 0,
+            daily: DailyTotals::default(),
+            // The other shard confirms a new period only after it has counted its own past.
+            version: if self.is_recounted { 0 } else { self.version },
+            edition: if self.is_recounted { 0 } else { self.edition },
             ..*self
         }
     }
@@ -481,6 +554,11 @@ impl EscrowAccount {
         self.minted += other.minted;
         self.net_loans += other.net_loans;
         other.cooling.iter().for_each(|(due, amount)| self.cool(*amount, *due));
+
+        if !other.daily.is_empty() {
+            self.keep_past_of(other);
+            self.edition = self.edition.min(other.edition);
+        }
         self
     }
 
@@ -492,14 +570,18 @@ impl EscrowAccount {
         Timestamp(free_at.0.div_euclid(width).saturating_mul(width))
     }
 
-    /// Gives a refunded order's `amount` back to the ledger. Does nothing after the account's period. The units do not
+    /// Gives a refunded order's `amount` back to the ledger. Outside the period, only the daily totals change. The units do not
     /// become free in this shard, because the ledger closes an account once it knows of no free unit. A rolling cap
     /// refunds only units that this shard spent around `spent_at` and that are still inside the window.
     /// Returns the amount that was given back.
     pub fn refund(&mut self, amount: u64, spent_at: Timestamp, now: Timestamp) -> u64 {
-        if now >= self.span.until {
+        if self.cooling_ms == 0 {
+            self.daily.correct(-i128::from(amount), spent_at);
+        }
+        if now >= self.span.until || spent_at < self.span.from {
             return 0;
         }
+
         let due = self.cooled_at(spent_at);
         let amount = if self.cooling_ms == 0 {
             self.spent -= i128::from(amount);

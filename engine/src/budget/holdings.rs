@@ -42,7 +42,7 @@ impl Holdings {
     /// Computes the sums over the ledger's accounts. O(accounts × shards).
     pub fn of(ledger: &Ledger, now: Timestamp) -> Self {
         let mut sums = Holdings::default();
-        for (_, account) in ledger.accounts().filter(|(_, account)| account.state() != AccountState::Closed) {
+        for (_, account) in ledger.accounts().filter(|(_, account)| account.is_in_use()) {
             sums.add(account);
             let running =
                 account.pacer().filter(|pacer| account.state() == AccountState::Open && pacer.is_running(now));
@@ -107,7 +107,7 @@ impl Grants {
     /// Collects the ledger's unspent grants, and lists up to `max_listed` unconfirmed ones. O(accounts × shards).
     pub fn of(ledger: &Ledger, max_listed: usize) -> Self {
         let mut grants = Grants::default();
-        for (id, account) in ledger.accounts().filter(|(_, account)| account.state() != AccountState::Closed) {
+        for (id, account) in ledger.accounts().filter(|(_, account)| account.is_in_use()) {
             let reports: BTreeMap<_, _> = account.reports().collect_by_insert();
             for (shard, totals) in account.totals() {
                 let (seen, at_hand) =
@@ -136,7 +136,8 @@ mod tests {
 
     fn opened(ledger: &mut Ledger, cap: u32, limit: u64, unit: u64) -> AccountId {
         let id = AccountId { tenant: 1, cap: CapKey(cap), ordinal: 0 };
-        let terms = Terms { limit, span: Span::ALWAYS, unit, cooling_ms: 0, soft: false, kind: Default::default() };
+        let terms =
+            Terms { limit, span: Span::ALWAYS, unit, cooling_ms: 0, soft: false, kind: Default::default(), edition: 0 };
         ledger.open(id, terms, 1).unwrap();
         id
     }

@@ -11,7 +11,7 @@ use std::num::NonZeroU64;
 use bincode::{Decode, Encode};
 
 use crate::budget::escrow::{EscrowAccount, EscrowReport, units};
-use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms, UnitKind};
+use crate::budget::message::{AccountId, Edition, EscrowMessage, Recall, SoftTerms, UnitKind};
 use crate::budget::pacing::Pacer;
 use crate::collections::SortDyn;
 use crate::keys::{CapKey, ShardId};
@@ -56,6 +56,7 @@ pub struct Account {
     returned_numbers: Vec<(u64, u64)>,
     /// See [`EscrowMessage::is_sold_out`]. Each change raises `version`.
     is_sold_out: bool,
+    edition: Edition,
 }
 
 /// The parameters with which an account is opened.
@@ -73,6 +74,8 @@ pub struct Terms {
     pub soft: bool,
     /// The kind of the units. Numbered units count from 0.
     pub kind: UnitKind,
+    /// The number of times that the cap has changed its period.
+    pub edition: u32,
 }
 
 /// The lifecycle state of an account.
@@ -96,8 +99,8 @@ struct Given {
     lent: i128,
     last: Option<EscrowReport>,
     /// True if the ledger cannot rely on the shard's totals, because the cap is or was soft, or because the totals are
-    /// being rechecked after a contradictory report. Cleared when the shard reports, under the current terms, that it
-    /// spends only granted units.
+    /// being rechecked after a contradictory report or a change of period.
+    /// Cleared when the shard reports, under the current terms, that it spends only granted units.
     loose: bool,
     /// For numbered units, the range of the latest grant, without the numbers that the shard has returned.
     numbers: (u64, u64),
@@ -167,6 +170,7 @@ impl Account {
             kind: terms.kind,
             returned_numbers: Vec::new(),
             is_sold_out: terms.kind != UnitKind::Plain && terms.limit < unit_of(terms).get(),
+            edition: Edition { number: terms.edition, continues: true, ..Edition::default() },
         }
     }
 
@@ -190,9 +194,19 @@ impl Account {
         self.span
     }
 
+    /// Returns the number of the cap's edition that the account's period belongs to.
+    pub fn edition(&self) -> u32 {
+        self.edition.number
+    }
+
     /// Returns the account's lifecycle state.
     pub fn state(&self) -> AccountState {
         self.state
+    }
+
+    /// Returns false if the account is closed, or was opened ahead for a cap that then became a lifetime cap.
+    pub fn is_in_use(&self) -> bool {
+        self.state != AccountState::Closed && self.span != Span::NEVER
     }
 
     /// Returns true if the cap is soft, so that shards count actions without a grant.
@@ -245,6 +259,20 @@ impl Account {
         for shard in (0..shards).filter(|_| self.soft).map(ShardId) {
             self.shards.entry(shard).or_default().loose = true;
         }
+    }
+
+    /// Stops all grants until each shard has reported what it has already spent in the account's period.
+    fn await_past(&mut self, shards: u16) {
+        self.edition.has_past = true;
+        self.version = self.version.saturating_add(1);
+        for shard in (0..shards).map(ShardId) {
+            self.shards.entry(shard).or_default().loose = true;
+        }
+    }
+
+    fn may_grant_after_past(&self, now: Timestamp) -> bool {
+        let is_running = self.edition.has_past && !self.soft && !self.ends_by(now);
+        is_running && (!self.is_used_up() || self.shards.values().any(|given| given.loose))
     }
 
     fn ends_by(&self, now: Timestamp) -> bool {
@@ -322,7 +350,26 @@ impl Ledger {
     pub fn open(&mut self, id: AccountId, terms: Terms, shards: u16) -> Result<(), LedgerError> {
         let mut account = Account::new(terms);
         account.loosen(shards);
+
+        let last = self.accounts_of(id.tenant, id.cap).next_back();
+        if last.is_some_and(|(_, last)| last.edition() < terms.edition) {
+            account.await_past(shards);
+        }
         self.restore(id, account)
+    }
+
+    /// Gives an open account the period and the `terms` of a later edition of its cap. Returns true if it has done so.
+    pub fn change_period(&mut self, id: AccountId, terms: Terms, shards: u16) -> bool {
+        let Some(account) = self.accounts.get_mut(&id) else { return false };
+        if account.state != AccountState::Open || account.edition() >= terms.edition {
+            return false;
+        }
+
+        account.span = terms.span;
+        account.edition.number = terms.edition;
+        account.pacer = None;
+        account.await_past(shards);
+        self.set_terms(id, terms, shards).is_ok()
     }
 
     /// Restores a stored account. Restore the periods of one cap in order.
@@ -337,7 +384,9 @@ impl Ledger {
             return Err(LedgerError::AlreadyOpen);
         }
         let last = self.accounts_of(id.tenant, id.cap).next_back();
-        if last.is_some_and(|(last, earlier)| last.ordinal > id.ordinal || earlier.span.until > account.span.from) {
+        let overlaps =
+            |earlier: &Account| earlier.edition() == account.edition() && earlier.span.until > account.span.from;
+        if last.is_some_and(|(last, earlier)| last.ordinal > id.ordinal || overlaps(earlier)) {
             return Err(LedgerError::OutOfOrder);
         }
         self.accounts.insert(id, account);
@@ -446,13 +495,14 @@ impl Ledger {
         Ok(())
     }
 
-    /// Ends an account no later than `at`, because its cap was deleted or its period is over.
+    /// Ends an account no later than `at`, because its cap was deleted.
     ///
     /// # Errors
     /// If there is no such account.
     pub fn close(&mut self, id: AccountId, at: Timestamp) -> Result<(), LedgerError> {
         let account = self.accounts.get_mut(&id).ok_or(LedgerError::Unknown)?;
         account.span.until = account.span.until.min(at);
+        account.edition.continues = false;
         if account.state == AccountState::Open {
             account.state = AccountState::Closing;
         }
@@ -497,6 +547,7 @@ impl Ledger {
             quote: account.pacer().map(Pacer::quote),
             kind: account.kind_for(shard),
             is_sold_out: account.is_sold_out,
+            edition: Edition { may_grant: account.may_grant_after_past(now), ..account.edition },
         })
     }
 

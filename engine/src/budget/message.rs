@@ -34,6 +34,21 @@ pub struct EscrowMessage {
     pub kind: UnitKind,
     /// True if the ledger knows of no free unit anywhere. Always false for [`UnitKind::Plain`].
     pub is_sold_out: bool,
+    /// The edition of the cap that `span` belongs to.
+    pub edition: Edition,
+}
+
+/// An account's place among the changes of its cap's period (docs/adr/0079).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Edition {
+    /// The number of times that the period has changed. Of two spans, that with the higher number wins.
+    pub number: u32,
+    /// True if the account got its span from such a change, so that each shard must count its past.
+    pub has_past: bool,
+    /// True until the cap is removed. A closed account must then pass its daily totals to a later one.
+    pub continues: bool,
+    /// True if a request for units stays open: the ledger awaits the past, or that past has left units. Set only in messages.
+    pub may_grant: bool,
 }
 
 /// The kind of an account's units (docs/adr/0068).

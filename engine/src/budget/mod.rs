@@ -4,6 +4,7 @@
 #[cfg(test)]
 mod tests;
 
+mod daily;
 pub mod escrow;
 pub mod holdings;
 pub mod ledger;

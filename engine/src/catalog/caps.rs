@@ -34,6 +34,8 @@ pub enum CapOrigin {
 pub struct CapDefinition {
     /// The cap's id. An edit keeps the id unless it changes what the cap counts.
     pub cap: CapKey,
+    /// The number of times that a global cap has changed its period under this id.
+    pub edition: u32,
     /// The place on the offer where the cap is defined.
     pub origin: CapOrigin,
     /// The cap's name; unique within the offer.
@@ -86,11 +88,12 @@ impl CapDefinition {
     }
 
     /// Returns true if both caps count the same events in the same way, so that an edit can keep the `capId`.
+    /// A global calendar cap can change its period, because the shards know what it has spent on each day.
     fn counts_like(&self, other: &CapDefinition) -> bool {
         (self.origin == CapOrigin::BudgetDaily) == (other.origin == CapOrigin::BudgetDaily)
             && (self.origin == CapOrigin::Codes) == (other.origin == CapOrigin::Codes)
             && self.scope == other.scope
-            && self.per == other.per
+            && (self.per == other.per || self.scope == CapScope::Global && self.window == CapWindow::Calendar)
             && self.window == other.window
             && self.count_on == other.count_on
             && self.placement == other.placement
@@ -132,10 +135,12 @@ pub(crate) fn predecessors<'a>(new: &[CapDefinition], old: &'a [CapDefinition]) 
     let mut unmatched: Vec<_> = old.iter().collect();
     let mut found = vec![None; new.len()];
 
-    // Names only decide among caps that count alike.
-    for ignores_name in [false, true] {
+    // Periods and names only decide among caps that count alike.
+    for (ignores_period, ignores_name) in [(false, false), (false, true), (true, false), (true, true)] {
         for (cap, predecessor) in new.iter().zip(&mut found).filter(|(_, known)| known.is_none()) {
-            let place = unmatched.iter().position(|old| cap.counts_like(old) && (ignores_name || cap.key == old.key));
+            let place = unmatched.iter().position(|old| {
+                cap.counts_like(old) && (ignores_period || cap.per == old.per) && (ignores_name || cap.key == old.key)
+            });
             *predecessor = place.map(|place| unmatched.remove(place));
         }
     }
@@ -164,6 +169,7 @@ impl TenantCatalog {
         let mut next = self.state.next_cap;
         let matched = predecessors(&defined, self.caps(key));
         for (cap, predecessor) in defined.iter_mut().zip(matched) {
+            cap.edition = predecessor.map_or(0, |old| old.edition + u32::from(old.per != cap.per));
             (cap.cap, cap.is_backfilled) = match predecessor {
                 Some(old) => (old.cap, old.is_backfilled),
                 None => {
@@ -185,6 +191,7 @@ impl TenantCatalog {
 fn authored(placements: &Table<PlacementKey, Placement>, offer: &Offer) -> Vec<CapDefinition> {
     let define = |(index, cap): (usize, &Cap)| CapDefinition {
         cap: CapKey(0),
+        edition: 0,
         is_backfilled: false,
         origin: CapOrigin::Caps(index as u16),
         key: effective_key(cap),
@@ -207,6 +214,7 @@ fn authored(placements: &Table<PlacementKey, Placement>, offer: &Offer) -> Vec<C
 fn shorthand(origin: CapOrigin, key: &str, limit: u64, per: CapPer) -> CapDefinition {
     CapDefinition {
         cap: CapKey(0),
+        edition: 0,
         is_backfilled: false,
         origin,
         key: key.to_owned(),

@@ -34,7 +34,7 @@ pub fn terms_of(cap: &CapDefinition, span: Span) -> Terms {
         false if cap.count_on.is_redemption() => UnitKind::Redemption,
         false => UnitKind::Plain,
     };
-    Terms { limit: cap.limit, span, unit: cap.cost, cooling_ms, soft, kind }
+    Terms { limit: cap.limit, span, unit: cap.cost, cooling_ms, soft, kind, edition: cap.edition }
 }
 
 /// Number of times that an offer's schedule is sampled in each time slice of a pacing timetable.

@@ -183,7 +183,7 @@ fn daily_cap() -> Value {
     json!({"scope": "global", "limit": 1000, "per": "day", "countOn": "conversion"})
 }
 
-/// Returns edits of one field: the entity's kind and id, the field and its value. The first nine are always accepted.
+/// Returns edits of one field: the entity's kind and id, the field and its value. The first eleven are always accepted.
 fn edits() -> Vec<(&'static str, &'static str, &'static str, Value)> {
     let offer = |field, value| ("offers", "a", field, value);
     let metric = |field, value| ("behavioral-metrics", "m", field, value);
@@ -199,6 +199,8 @@ fn edits() -> Vec<(&'static str, &'static str, &'static str, Value)> {
         offer("status", json!("archived")),
         cap("key", json!("renamed")),
         cap("limit", json!(1)),
+        cap("per", json!("week")),
+        cap("per", json!("lifetime")),
         metric("status", json!("paused")),
         metric("description", json!("Revenue")),
         metric("outcomes", json!(["click", "conversion"])),
@@ -207,7 +209,6 @@ fn edits() -> Vec<(&'static str, &'static str, &'static str, Value)> {
         metric("aggregation", json!("count")),
         metric("per", json!("week")),
         offer("caps", json!([])),
-        cap("per", json!("week")),
         cap("window", json!("rolling")),
         cap("scope", json!("profile")),
         cap("countOn", json!("click")),
@@ -278,7 +279,7 @@ async fn check_edits(mut choices: Choices<'_>) {
             }
             Some(_) => try_edit(&shop, route, kind, id, json!({field: original})).await,
         };
-        assert_eq!(undone.is_some(), number < 9);
+        assert_eq!(undone.is_some(), number < 11);
         if edited.is_some() && undone.is_none() {
             shop.put("offers/a", json!({"caps": [daily_cap()], "restart": true})).await;
             orders_before_restart = orders;

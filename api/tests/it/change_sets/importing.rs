@@ -303,7 +303,8 @@ async fn a_line_warns_of_the_scheduled_set_that_will_change_its_entity() {
 #[tokio::test(start_paused = true)]
 async fn an_import_restarts_a_count_only_on_request_and_names_it() {
     let shop = Shop::open().await;
-    let file = |per: &str| json!({"offers": [{"name": "A", "caps": [{"key": per, "per": per, "scope": "global", "limit": 1}]}]});
+    let cap = |per: &str| json!({"key": per, "per": per, "window": "rolling", "scope": "global", "limit": 1});
+    let file = |per: &str| json!({"offers": [{"name": "A", "caps": [cap(per)]}]});
     shop.import(file("day")).await;
 
     for url in ["import?dryRun=true", "import?dryRun=false"] {

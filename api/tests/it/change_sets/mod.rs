@@ -11,6 +11,7 @@ mod end_state;
 mod importing;
 mod large;
 mod laws;
+mod past;
 mod reverting;
 mod studio;
 

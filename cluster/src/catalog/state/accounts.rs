@@ -40,6 +40,11 @@ impl MetaState {
         let shards = self.shards();
         for (cap, terms, pacing) in &caps {
             for id in self.open_accounts(number, *cap) {
+                // The limit of a new period takes effect together with that period, in `open`.
+                if self.ledger.account(id).is_some_and(|account| account.edition() < terms.edition) {
+                    continue;
+                }
+
                 if *pacing == Pacing::Asap && self.ledger.stop_pacing(id) {
                     self.tell_holders(id, notices);
                 }
@@ -76,16 +81,17 @@ impl MetaState {
         accounts.filter(|(_, account)| account.state() == AccountState::Open).map(|(id, _)| id).collect()
     }
 
-    /// Opens budget accounts, and tells the shards.
+    /// Opens budget accounts or changes their periods, and tells the shards.
     pub(super) fn open(&mut self, accounts: &[Opened]) -> Vec<(ShardId, EscrowMessage)> {
         let shards = self.shards();
         let mut notices = Vec::new();
         for (id, terms, timetable) in accounts {
             // Opened twice, the first terms hold.
             let is_new = self.ledger.open(*id, *terms, shards).is_ok();
+            let has_moved = self.ledger.change_period(*id, *terms, shards);
             let is_news = timetable.as_ref().is_some_and(|timetable| self.ledger.pace(*id, timetable, self.log_time));
             if !is_new {
-                if is_news {
+                if is_news || has_moved {
                     self.tell_holders(*id, &mut notices);
                 }
                 continue;

@@ -145,8 +145,15 @@ mod tests {
         let mut state = MetaState::new();
         let text = || "n:1".to_owned();
         let info = NodeInfo { disk: 1, boots: 1, peer_address: text(), http_address: text(), zone: String::new() };
-        let terms =
-            Terms { limit: 800, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() };
+        let terms = Terms {
+            limit: 800,
+            span: Span::ALWAYS,
+            unit: 1,
+            cooling_ms: 0,
+            soft: false,
+            kind: Default::default(),
+            edition: 0,
+        };
         for op in
             [MetaOp::Found(Founding::new([1; 16], 2)), MetaOp::Enroll(info), MetaOp::Open(vec![(ID, terms, None)])]
         {

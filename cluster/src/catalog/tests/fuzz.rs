@@ -104,7 +104,15 @@ fn state() -> MetaState {
 
 fn ops() -> Vec<MetaOp> {
     let account = AccountId { tenant: 0, cap: CapKey(0), ordinal: 0 };
-    let terms = Terms { limit: 100, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() };
+    let terms = Terms {
+        limit: 100,
+        span: Span::ALWAYS,
+        unit: 1,
+        cooling_ms: 0,
+        soft: false,
+        kind: Default::default(),
+        edition: 0,
+    };
     let node = |disk| {
         let peer_address = format!("n{disk}:1");
         let http_address = format!("n{disk}:2");

@@ -152,6 +152,7 @@ impl Fixture {
             cooling_ms: 0,
             soft: false,
             kind: Default::default(),
+            edition: 0,
         };
         self.meta(MetaOp::Open(vec![(ACCOUNTS[account], terms, None)]));
     }
@@ -472,8 +473,15 @@ fn what_the_lost_may_have_spent_is_spent_and_what_a_survivor_holds_weighs_nothin
 fn a_rolling_caps_units_are_free_again_a_window_after_the_last_instant_they_can_have_been_spent() {
     let mut fixture = Fixture::new([12, 0]);
     let rolling = AccountId { tenant: 0, cap: CapKey(5), ordinal: 0 };
-    let terms =
-        Terms { limit: 120, span: Span::ALWAYS, unit: 1, cooling_ms: 6_400, soft: false, kind: Default::default() };
+    let terms = Terms {
+        limit: 120,
+        span: Span::ALWAYS,
+        unit: 1,
+        cooling_ms: 6_400,
+        soft: false,
+        kind: Default::default(),
+        edition: 0,
+    };
     fixture.meta(MetaOp::Open(vec![(rolling, terms, None)]));
     fixture.recover(1);
     let shard = ShardId(1);

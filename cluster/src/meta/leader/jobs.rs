@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proffer_engine::budget::escrow::units;
 use proffer_engine::budget::holdings::{Grants, Holdings};
-use proffer_engine::budget::ledger::{Account, AccountState};
+use proffer_engine::budget::ledger::Account;
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{self, Op, Touched};
 use proffer_engine::collections::CollectByInsert;
@@ -256,7 +256,7 @@ impl MetaLeader {
         let ledger = self.state.ledger();
         let accounts = catalog.caps(offer).iter().flat_map(|cap| ledger.accounts_of(number, cap.cap));
         accounts
-            .filter(|(_, account)| account.state() != AccountState::Closed)
+            .filter(|(_, account)| account.is_in_use())
             .map(|(id, account)| LedgerRow {
                 account: id,
                 span: account.span(),

@@ -254,7 +254,7 @@ impl ShardLeader {
         let step = match &mut pending.request {
             ShardRequest::Decide(decide) if decide.call.dry_run => self.copy_inputs(&decide.request, seed),
             ShardRequest::Decide(decide) => self.decide(decide, &pending.attempts, stage, seed, leader),
-            ShardRequest::Record(record) => self.record(record, &pending.attempts, leader),
+            ShardRequest::Record(record) => self.record(record, &pending.attempts, &stage, leader),
             ShardRequest::Code(code) => self.judge_code(code, stage),
             ShardRequest::Profile { tenant, customer } => self.read_profile(tenant, customer),
             ShardRequest::Write { ops, .. } => return self.write(std::mem::take(ops), pending, leader),

@@ -88,7 +88,15 @@ mod tests {
         ledger
             .open(
                 ID,
-                Terms { limit: 80, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() },
+                Terms {
+                    limit: 80,
+                    span: Span::ALWAYS,
+                    unit: 1,
+                    cooling_ms: 0,
+                    soft: false,
+                    kind: Default::default(),
+                    edition: 0,
+                },
                 2,
             )
             .unwrap();

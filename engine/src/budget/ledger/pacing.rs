@@ -72,7 +72,9 @@ impl Ledger {
 
     fn pace_from(&mut self, id: AccountId, timetable: &Timetable, inherits: bool, now: Timestamp) -> bool {
         let earlier = id.ordinal.checked_sub(1).and_then(|ordinal| self.accounts.get(&AccountId { ordinal, ..id }));
-        let earlier = earlier.and_then(|earlier| earlier.pacer.clone());
+        let edition = self.accounts.get(&id).map(Account::edition);
+        let earlier =
+            earlier.filter(|earlier| Some(earlier.edition()) == edition).and_then(|earlier| earlier.pacer.clone());
         let Some(account) = self.accounts.get_mut(&id) else { return false };
         if account.state != AccountState::Open || account.soft || account.cooling_ms > 0 || !timetable.is_sound() {
             return false;

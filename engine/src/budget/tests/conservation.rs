@@ -76,7 +76,7 @@ impl Fixture {
         ledger
             .open(
                 ACCOUNT,
-                Terms { limit, span, unit, cooling_ms, soft: false, kind: Default::default() },
+                Terms { limit, span, unit, cooling_ms, soft: false, kind: Default::default(), edition: 0 },
                 SHARDS as u16,
             )
             .unwrap();
@@ -94,7 +94,8 @@ impl Fixture {
     }
 
     fn relimit(&mut self, limit: u64, unit: u64, soft: bool) {
-        let terms = Terms { limit, span: Span::ALWAYS, unit, cooling_ms: 0, soft, kind: Default::default() };
+        let terms =
+            Terms { limit, span: Span::ALWAYS, unit, cooling_ms: 0, soft, kind: Default::default(), edition: 0 };
         self.ledger.set_terms(ACCOUNT, terms, SHARDS as u16).unwrap();
         self.soft = soft;
     }
@@ -392,6 +393,7 @@ fn accounts_of_a_cap_follow_each_other() {
         cooling_ms: 0,
         soft: false,
         kind: Default::default(),
+        edition: 0,
     };
     let mut ledger = Ledger::default();
     ledger.open(ACCOUNT, terms(0, 10), 4).unwrap();
@@ -405,8 +407,15 @@ fn accounts_of_a_cap_follow_each_other() {
 #[test]
 fn a_grant_is_a_quarter_of_an_equal_share_and_at_least_one_action() {
     let mut ledger = Ledger::default();
-    let terms =
-        Terms { limit: 1_000, span: Span::ALWAYS, unit: 30, cooling_ms: 0, soft: false, kind: Default::default() };
+    let terms = Terms {
+        limit: 1_000,
+        span: Span::ALWAYS,
+        unit: 30,
+        cooling_ms: 0,
+        soft: false,
+        kind: Default::default(),
+        edition: 0,
+    };
     ledger.open(ACCOUNT, terms, 4).unwrap();
     let size = |ledger: &Ledger, shards| ledger.account(ACCOUNT).unwrap().grant_size(shards, Timestamp(0));
     assert_eq!((size(&ledger, 1), size(&ledger, 4), size(&ledger, 100)), (240, 60, 30));
@@ -418,7 +427,15 @@ fn a_grant_is_a_quarter_of_an_equal_share_and_at_least_one_action() {
 fn a_unit_that_many_starve_for_can_be_taken_where_it_comes_to() {
     let now = Timestamp(0);
     let mut ledger = Ledger::default();
-    let terms = Terms { limit: 1, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() };
+    let terms = Terms {
+        limit: 1,
+        span: Span::ALWAYS,
+        unit: 1,
+        cooling_ms: 0,
+        soft: false,
+        kind: Default::default(),
+        edition: 0,
+    };
     ledger.open(ACCOUNT, terms, SHARDS as u16).unwrap();
     for shard in (0..SHARDS as u16).map(ShardId) {
         ledger.grant(ACCOUNT, shard, 0, SHARDS as u64, now).unwrap();
@@ -437,7 +454,15 @@ fn a_unit_that_many_starve_for_can_be_taken_where_it_comes_to() {
 fn the_last_action_is_still_sold_after_its_price_was_raised() {
     let now = Timestamp(0);
     let mut ledger = Ledger::default();
-    let terms = Terms { limit: 30, span: Span::ALWAYS, unit: 10, cooling_ms: 0, soft: false, kind: Default::default() };
+    let terms = Terms {
+        limit: 30,
+        span: Span::ALWAYS,
+        unit: 10,
+        cooling_ms: 0,
+        soft: false,
+        kind: Default::default(),
+        edition: 0,
+    };
     ledger.open(ACCOUNT, terms, 3).unwrap();
     let mut shards: Vec<(ShardId, EscrowAccount)> = (0..3)
         .map(|shard| {

@@ -22,7 +22,15 @@ fn after_handover() -> (Ledger, [EscrowAccount; 2]) {
     ledger
         .open(
             ACCOUNT,
-            Terms { limit: 40, span: Span::ALWAYS, unit: 1, cooling_ms: DAY_MS, soft: false, kind: Default::default() },
+            Terms {
+                limit: 40,
+                span: Span::ALWAYS,
+                unit: 1,
+                cooling_ms: DAY_MS,
+                soft: false,
+                kind: Default::default(),
+                edition: 0,
+            },
             2,
         )
         .unwrap();

@@ -3,3 +3,4 @@
 mod conservation;
 mod loans;
 mod numbers;
+mod periods;

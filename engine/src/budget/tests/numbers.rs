@@ -13,7 +13,7 @@ const NOW: Timestamp = Timestamp(1);
 const SHARDS: u16 = 3;
 
 fn terms(limit: u64) -> Terms {
-    Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: UnitKind::Numbered(0) }
+    Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: UnitKind::Numbered(0), edition: 0 }
 }
 
 /// A ledger and its shards. Every message and report ever sent can arrive again.

@@ -137,11 +137,10 @@ fn a_cap_keeps_its_key_until_what_it_counts_changes() {
         fixture.tenant().caps(offer_key(fixture, "o1"))[0].cap
     };
     let first = key_after(&mut fixture, r#"{"key":"k","scope":"global","limit":5,"per":"day"}"#);
-    let same = r#"{"key":"n","scope":"global","limit":500,"per":"day","enforcement":"soft","reservationSeconds":5}"#;
+    let same = r#"{"key":"n","scope":"global","limit":500,"per":"week","enforcement":"soft","reservationSeconds":5}"#;
     assert_eq!(key_after(&mut fixture, same), first);
     let mut given = vec![first];
     for changed in [
-        r#"{"key":"k","scope":"global","limit":5,"per":"week"}"#,
         r#"{"key":"k","scope":"global","limit":5,"per":"week","window":"rolling"}"#,
         r#"{"key":"k","scope":"global","limit":5,"per":"week","window":"rolling","countOn":"decision"}"#,
         r#"{"key":"k","scope":"profile","limit":5,"per":"week","window":"rolling","countOn":"decision"}"#,
@@ -221,7 +220,7 @@ fn a_changed_or_returning_cap_needs_a_restart_also_after_a_snapshot() {
     let mut fixture = Fixture::furnished();
     for (patch, is_accepted) in [
         (r#"{"status":"active","caps":[{"scope":"global","limit":3}]}"#, true),
-        (r#"{"caps":[{"scope":"global","limit":3,"per":"day"}]}"#, false),
+        (r#"{"caps":[{"scope":"global","limit":3,"per":"day","window":"rolling"}]}"#, false),
         (r#"{"budget":{"maxImpressions":3}}"#, false),
         (r#"{"caps":[],"budget":{"maxImpressions":3}}"#, true),
         (r#"{"budget":null}"#, true),

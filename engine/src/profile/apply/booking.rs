@@ -117,22 +117,24 @@ impl<L: StateReader> Draft<'_, L> {
                 can_count
             }
             TakeAccount::Global { account, amount } => {
-                unit.at = now;
-                self.account(account).is_some_and(|held| held.spend(amount, now) || held.overspend(amount, now))
+                let ordered_at = std::mem::replace(&mut unit.at, now);
+                let counting = self.account_counting(account, ordered_at);
+                let held =
+                    self.account(counting).filter(|held| counting == account || held.span().contains(ordered_at));
+                held.is_some_and(|held| held.spend(amount, now) || held.overspend(amount, now))
             }
         }
     }
 
     /// Returns a unit to its cap. Returns the money that a budget got back.
     fn return_unit(&mut self, history: &mut InteractionHistory, unit: &Unit) -> Micros {
-        let now = self.now();
         match unit.account {
             TakeAccount::Profile { .. } => {
                 history.uncount_use(unit.cap, unit.at);
                 Micros(0)
             }
             TakeAccount::Global { account, amount } => {
-                let amount = self.account(account).map_or(0, |held| held.refund(amount, unit.at, now));
+                let amount = self.refund_units(account, amount, unit.at);
                 TakeAccount::Global { account, amount }.spend()
             }
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::budget::escrow::EscrowAccount;
-use crate::budget::message::AccountId;
+use crate::budget::message::{AccountId, EscrowMessage};
 use crate::keys::{Micros, Revision, TenantId};
 use crate::level::Level;
 use crate::profile::apply::{Refusal, Responded};
@@ -135,16 +135,88 @@ impl<'a, L: StateReader> Draft<'a, L> {
             account.advance_time(self.now());
             self.writes.accounts.insert(id, account);
         }
-        self.writes.accounts.get_mut(&id)
+
+        let account = self.writes.accounts.get_mut(&id)?;
+        // Only the commands that can spend a unit have a day.
+        if self.day != Day::default() {
+            account.set_today(self.day);
+        }
+        Some(account)
     }
 
     pub(crate) fn open_account(&mut self, id: AccountId, account: EscrowAccount) {
         self.writes.accounts.insert(id, account);
     }
 
-    pub(crate) fn forget_account(&mut self, id: AccountId) {
+    /// Applies the ledger's totals to one account.
+    pub(super) fn receive_totals(&mut self, message: &EscrowMessage) {
+        let id = message.account;
+        let now = self.now();
+        if id.ordinal < self.reader.closed_below(id.tenant, id.cap) || self.writes.forgotten.contains(&id) {
+            return;
+        }
+
+        let mut account = match self.account(id) {
+            Some(known) => known.clone(),
+            None if message.closed => return,
+            None => EscrowAccount::open(message, now),
+        };
+        let others = self.other_periods(id);
+
+        if account.must_recount(message) {
+            let of_others = others.iter().filter_map(|other| Some(self.account(*other)?.spent_within(message.span)));
+            let past = of_others.sum::<i128>() + account.spent_within(message.span);
+            account.recount(message, past, now);
+        } else {
+            account.receive(message, now);
+        }
+
+        // The messages about a change of period arrive in any order.
+        for other in &others {
+            let Some(other) = self.account(*other) else { continue };
+            other.yield_to(&account, now);
+            account.yield_to(other, now);
+        }
+
+        let heir = others.last().filter(|latest| **latest > id);
+        let awaits_heir = heir.is_none() && message.edition.continues;
+        if !message.closed || !account.is_drained() || awaits_heir {
+            return self.open_account(id, account);
+        }
+
+        if let Some(heir) = heir.and_then(|heir| self.account(*heir)) {
+            heir.keep_past_of(&account);
+        }
         self.writes.accounts.remove(&id);
         self.writes.forgotten.push(id);
+    }
+
+    /// Returns the other accounts of the same cap.
+    fn other_periods(&self, id: AccountId) -> BTreeSet<AccountId> {
+        let stored = self.reader.accounts_of(id.tenant, id.cap);
+        let written =
+            self.writes.accounts.keys().copied().filter(|other| (other.tenant, other.cap) == (id.tenant, id.cap));
+        stored
+            .into_iter()
+            .chain(written)
+            .filter(|other| *other != id && !self.writes.forgotten.contains(other))
+            .collect()
+    }
+
+    /// Returns `id` if it still counts the time `at`, or else the cap's current account, whose period may reach back to it.
+    pub(super) fn account_counting(&self, id: AccountId, at: Timestamp) -> AccountId {
+        let now = self.now();
+        if self.reader.account(id).is_some_and(|held| now < held.span().until && held.span().contains(at)) {
+            return id;
+        }
+
+        self.reader.current_account(id.tenant, id.cap, now).map_or(id, |(current, _)| current)
+    }
+
+    /// Takes back an amount that was spent from `id`. Returns the part that a running period has got back.
+    pub(super) fn refund_units(&mut self, id: AccountId, amount: u64, spent_at: Timestamp) -> u64 {
+        let now = self.now();
+        self.account(self.account_counting(id, spent_at)).map_or(0, |held| held.refund(amount, spent_at, now))
     }
 
     /// Returns a reserved unit to its global account. A unit of a profile cap is freed by removing its reservation.

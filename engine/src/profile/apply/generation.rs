@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::ledger::Ledger;
-use crate::budget::message::{EscrowMessage, Recall, UnitKind};
+use crate::budget::message::{AccountId, EscrowMessage, Recall, UnitKind};
 use crate::keys::{Revision, ShardId};
 use crate::profile::store::access::StateReader;
 use crate::profile::store::escrow::Escrow;
@@ -62,9 +62,29 @@ impl ShardState {
         for (id, account) in ledger.accounts() {
             let was_given = account.totals().any(|(of, _)| of == shard);
             let (Some(message), Some(given)) = (is_open(id), ledger.given(id, shard)) else { continue };
-            if was_given || known.contains_key(&id) {
+            if was_given || known.range(AccountId::range_of(id.tenant, id.cap)).next().is_some() {
                 escrow.put(id, EscrowAccount::inherit(&message, given, known.get(&id), spent_by));
             }
+        }
+
+        for (id, closed) in known.iter().filter(|(id, _)| is_open(**id).is_none()) {
+            let booked = ledger.message(*id, shard, spent_by).zip(ledger.given(*id, shard));
+            let inherited =
+                booked.map(|(message, given)| EscrowAccount::inherit(&message, given, Some(closed), spent_by));
+            escrow.keep_past_of(*id, inherited.as_ref().unwrap_or(closed));
+        }
+
+        // The lost replicas may not have counted the past of a changed period. Doing so here never returns a unit.
+        for message in ledger.accounts().filter_map(|(id, _)| is_open(id)) {
+            let id = message.account;
+            let Some(mut account) = escrow.accounts.get(&id).filter(|held| held.must_recount(&message)).cloned() else {
+                continue;
+            };
+
+            let of_cap = escrow.accounts.range(AccountId::range_of(id.tenant, id.cap));
+            let past: i128 = of_cap.map(|(_, held)| held.spent_within(message.span)).sum();
+            account.recount(&message, past.max(account.counted()), spent_by);
+            escrow.put(id, account);
         }
     }
 }

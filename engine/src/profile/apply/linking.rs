@@ -255,11 +255,14 @@ impl<L: StateReader> Draft<'_, L> {
 
         let mut spend = 0_i64;
         for &(cap, account) in &booked.units {
-            if let TakeAccount::Global { account: held, .. } = account
-                && self.reader().account(held).is_some_and(|held| held.span().contains(now))
-            {
+            let TakeAccount::Global { account: id, amount } = account else { continue };
+            let counting = self.reader().account(self.account_counting(id, booked.at));
+            if counting.is_some_and(|held| held.span().contains(now) && held.span().contains(booked.at)) {
                 spend = spend.saturating_sub(account.spend().0);
                 spare.push(Spare { cap, account, spent_at: booked.at });
+            } else {
+                let amount = self.refund_units(id, amount, booked.at);
+                spend = spend.saturating_sub(TakeAccount::Global { account: id, amount }.spend().0);
             }
         }
 
@@ -277,12 +280,9 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Returns the units that no impression has taken over.
     pub(super) fn return_spare(&mut self, spare: Vec<Spare>) {
-        let now = self.now();
         for unit in spare {
-            if let TakeAccount::Global { account, amount } = unit.account
-                && let Some(held) = self.account(account)
-            {
-                held.refund(amount, unit.spent_at, now);
+            if let TakeAccount::Global { account, amount } = unit.account {
+                self.refund_units(account, amount, unit.spent_at);
             }
         }
     }

@@ -25,7 +25,6 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::EscrowMessage;
 use crate::catalog::outcomes::REDEMPTION;
 use crate::codec::encoded_len;
@@ -358,7 +357,7 @@ fn was_decided(op: &ShardOp) -> bool {
 fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messages: &[EscrowMessage]) {
     if generation == draft.reader().generation() {
         for message in messages {
-            receive(draft, message);
+            draft.receive_totals(message);
         }
     }
 }
@@ -378,25 +377,6 @@ fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) {
     }
     for id in due.accounts {
         draft.account(id);
-    }
-}
-
-/// Applies the ledger's totals to one account.
-fn receive<L: StateReader>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
-    let id = message.account;
-    if id.ordinal < draft.reader().closed_below(id.tenant, id.cap) {
-        return;
-    }
-    let now = draft.now();
-    match draft.account(id) {
-        Some(account) => {
-            account.receive(message, now);
-            if message.closed && account.is_drained() {
-                draft.forget_account(id);
-            }
-        }
-        None if message.closed => {}
-        None => draft.open_account(id, EscrowAccount::open(message, now)),
     }
 }
 

@@ -56,6 +56,8 @@ pub trait StateReader {
     fn account(&self, id: AccountId) -> Option<&EscrowAccount>;
     /// Returns the account of a global cap whose period contains `now`.
     fn current_account(&self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &EscrowAccount)>;
+    /// Returns the ids of a cap's accounts, in no particular order.
+    fn accounts_of(&self, tenant: u32, cap: CapKey) -> Vec<AccountId>;
     /// Returns a hash of the state of all escrow accounts; see [`EscrowView::stamp`]. O(1).
     fn escrow_stamp(&self) -> Option<u64>;
     /// Returns the ordinal below which all accounts of a cap are permanently closed.

@@ -43,6 +43,13 @@ impl Escrow {
         *below = (*below).max(id.ordinal.saturating_add(1));
     }
 
+    /// Gives the daily totals of a `closed` account to the latest account of its cap.
+    pub(crate) fn keep_past_of(&mut self, id: AccountId, closed: &EscrowAccount) {
+        if let Some((_, latest)) = self.accounts.range_mut(AccountId::range_of(id.tenant, id.cap)).next_back() {
+            latest.keep_past_of(closed);
+        }
+    }
+
     fn reindex(&mut self, id: AccountId, old: Option<&EscrowAccount>, due: Option<Timestamp>) {
         if let Some(at) = old.and_then(EscrowAccount::due) {
             self.due.remove(&(at, id));

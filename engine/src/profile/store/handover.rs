@@ -156,7 +156,9 @@ impl ShardState {
         for (id, more) in other.accounts() {
             match self.account(id).cloned() {
                 Some(own) => self.put_account(id, own.plus(more)),
-                None if id.ordinal < self.closed_below(id.tenant, id.cap) => {}
+                None if id.ordinal < self.closed_below(id.tenant, id.cap) => {
+                    Arc::make_mut(&mut self.escrow).keep_past_of(id, more)
+                }
                 None => self.put_account(id, more.clone()),
             }
         }

@@ -388,6 +388,15 @@ impl StateReader for View<'_> {
         pending.or_else(base)
     }
 
+    fn accounts_of(&self, tenant: u32, cap: CapKey) -> Vec<AccountId> {
+        let mut ids = self.base.accounts_of(tenant, cap);
+        ids.retain(|id| !self.overlay.accounts.contains_key(id));
+
+        let touched = self.overlay.accounts.range(AccountId::range_of(tenant, cap));
+        ids.extend(touched.filter(|(_, touched)| touched.value.is_some()).map(|(id, _)| *id));
+        ids
+    }
+
     fn escrow_stamp(&self) -> Option<u64> {
         self.base.escrow_stamp().filter(|_| self.overlay.restocked.is_none())
     }

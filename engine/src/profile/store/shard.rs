@@ -593,6 +593,10 @@ impl StateReader for ShardState {
         of_cap.find(|(_, account)| account.span().contains(now)).map(|(id, account)| (*id, account))
     }
 
+    fn accounts_of(&self, tenant: u32, cap: CapKey) -> Vec<AccountId> {
+        self.escrow.accounts.range(AccountId::range_of(tenant, cap)).map(|(id, _)| *id).collect()
+    }
+
     fn escrow_stamp(&self) -> Option<u64> {
         Some(self.escrow.stamp)
     }

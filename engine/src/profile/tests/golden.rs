@@ -123,6 +123,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         quote: None,
         kind: Default::default(),
         is_sold_out: false,
+        edition: Default::default(),
     };
     let rolling = AccountId { cap: CapKey(10), ..account };
     let other = EscrowMessage { account: rolling, cooling_ms: 64_000, recall: Recall::Spare, ..escrow };

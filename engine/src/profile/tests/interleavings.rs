@@ -117,7 +117,15 @@ impl Fixture {
         ledger
             .open(
                 ACCOUNT,
-                Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() },
+                Terms {
+                    limit,
+                    span: Span::ALWAYS,
+                    unit: 1,
+                    cooling_ms: 0,
+                    soft: false,
+                    kind: Default::default(),
+                    edition: 0,
+                },
                 SHARDS as u16,
             )
             .unwrap();
@@ -331,8 +339,15 @@ impl Fixture {
                 }
             }
             Step::SetLimit(limit) => {
-                let terms =
-                    Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() };
+                let terms = Terms {
+                    limit,
+                    span: Span::ALWAYS,
+                    unit: 1,
+                    cooling_ms: 0,
+                    soft: false,
+                    kind: Default::default(),
+                    edition: 0,
+                };
                 self.ledger.set_terms(ACCOUNT, terms, SHARDS as u16).unwrap();
                 self.largest_limit = self.largest_limit.max(limit);
             }

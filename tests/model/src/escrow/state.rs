@@ -186,7 +186,15 @@ impl State {
             meta_bytes: None,
         };
         let body = Value::map([("name", Value::text("one")), ("caps", caps(limit))]);
-        let terms = Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() };
+        let terms = Terms {
+            limit,
+            span: Span::ALWAYS,
+            unit: 1,
+            cooling_ms: 0,
+            soft: false,
+            kind: Default::default(),
+            edition: 0,
+        };
         let first = [
             MetaOp::Found(Founding::new([1; 16], bounds.shards)),
             MetaOp::Enroll(NodeInfo { disk: 1, boots: 1, ..NodeInfo::default() }),

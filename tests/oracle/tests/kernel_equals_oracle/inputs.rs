@@ -77,6 +77,7 @@ impl Escrow {
                 soft: free.left.map(|limit| SoftTerms { limit, taken_elsewhere: 0, returned_elsewhere: 0 }),
                 kind: Default::default(),
                 is_sold_out: false,
+                edition: Default::default(),
             };
             state.put_account(free.account, EscrowAccount::open(&message, now));
             if let Some((account, granted)) = free.next {

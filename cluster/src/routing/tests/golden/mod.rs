@@ -138,6 +138,7 @@ pub(crate) fn messages() -> Vec<Message> {
         quote: None,
         kind: Default::default(),
         is_sold_out: false,
+        edition: Default::default(),
     };
     let call = Call { idempotency: Some(CallKey { key: 1, body: 2 }), trace: true, ..Call::until(Instant::now()) };
     let request = Request { limit: Some(1), ..Request::new(tenant(), customer("c")) };

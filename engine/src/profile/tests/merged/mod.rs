@@ -184,6 +184,7 @@ fn grant(state: &mut ShardState, now: Timestamp, granted: u64) {
         quote: None,
         kind: Default::default(),
         is_sold_out: false,
+        edition: Default::default(),
     };
     run(state, now, ShardOp::Escrow { generation: 0, messages: vec![message] });
 }

@@ -164,6 +164,7 @@ impl Fixture {
             quote: None,
             kind: Default::default(),
             is_sold_out: false,
+            edition: Default::default(),
         };
         assert_eq!(self.run(ShardOp::Escrow { generation: 0, messages: vec![message] }), Outcome::Done);
     }

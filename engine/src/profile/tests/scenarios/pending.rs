@@ -48,6 +48,7 @@ fn a_tick_releases_pending_and_committed_reservations_in_the_followers_order() {
         quote: None,
         kind: Default::default(),
         is_sold_out: false,
+        edition: Default::default(),
     };
     follower.run(ShardOp::Escrow { generation: 0, messages: vec![message] });
     took(follower.run(follower.reserving("bob", 1, 5)));

@@ -1,0 +1,224 @@
+//! A changed cap or metric starts from its past (docs/adr/0079). The customers are spread over two shards.
+
+use jiff::civil::date;
+use proffer_fuzz::{Choices, soak};
+
+use super::laws::random_bytes;
+use super::*;
+use crate::node::PausedRuntime;
+
+fn global_cap(limit: u64, per: &str, event: &str, enforcement: &str) -> Value {
+    json!({"scope": "global", "limit": limit, "per": per, "countOn": event, "enforcement": enforcement})
+}
+
+/// Lets the ledger and the shards exchange their totals.
+async fn settle() {
+    tokio::time::sleep(Duration::from_secs(3)).await;
+}
+
+impl Shop {
+    async fn set_cap(&self, cap: Value) {
+        self.put("offers/a", json!({"caps": [cap]})).await;
+    }
+
+    async fn settle_at(&self, instant: &str) {
+        self.travel_to(instant);
+        self.put("offers/a", json!({"description": instant})).await;
+        settle().await;
+    }
+
+    async fn spent_units(&self) -> Value {
+        self.get("offers/a/budget?consistency=linearizable").await["spent"].take()
+    }
+
+    /// Shows the offer to as many of eight customers as get it, and returns their number.
+    async fn sell_out(&self) -> usize {
+        let mut shown = 0;
+        for customer in 0..8 {
+            let answer = self.recommend(&format!("c{customer}")).await;
+            if !names(&answer).is_empty() {
+                self.show(&answer).await;
+                shown += 1;
+            }
+            settle().await;
+        }
+        shown
+    }
+
+    /// Reports an order, or its refund.
+    async fn numbered_order(&self, number: usize, value: i32) {
+        let body = json!({"customerId": format!("c{number}"), "offerId": "a", "outcome": "conversion",
+            "orderId": number.to_string(), "conversionValue": value});
+        self.report("respond", body).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_used_up_cap_stays_used_up_in_another_period() {
+    for event in ["impression", "decision"] {
+        let shop = Shop::with_cap(global_cap(3, "day", event, "strict")).await;
+        assert_eq!(shop.sell_out().await, 3);
+
+        for per in ["week", "month", "lifetime", "day"] {
+            shop.set_cap(global_cap(3, per, event, "strict")).await;
+            assert_eq!(shop.sell_out().await, 0, "{per}");
+        }
+
+        shop.settle_at("2026-06-02T12:00:00Z").await;
+        for (limit, per, left) in [(5, "week", 2), (3, "day", 1), (7, "lifetime", 1)] {
+            shop.set_cap(global_cap(limit, per, event, "strict")).await;
+            assert_eq!(shop.sell_out().await, left, "{per}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reservation_across_midnight_counts_once_in_the_new_period() {
+    let shop = Shop::with_cap(global_cap(3, "day", "impression", "strict")).await;
+    shop.settle_at("2026-06-01T23:59:50Z").await;
+    let pending = shop.recommend("ann").await;
+
+    shop.set_cap(global_cap(3, "week", "impression", "strict")).await;
+    assert_eq!(shop.sell_out().await, 2);
+
+    shop.show(&pending).await;
+    shop.settle_at("2026-06-02T12:00:00Z").await;
+    assert_eq!(shop.spent_units().await, 3);
+    assert_eq!(shop.sell_out().await, 0);
+
+    shop.settle_at("2026-06-08T12:00:00Z").await;
+    assert_eq!(shop.sell_out().await, 3);
+}
+
+/// Mixes orders, refunds, merges, days and changes of the period, and compares the count with a list of the orders.
+async fn check_periods(mut choices: Choices<'_>) {
+    let enforcement = *choices.pick(&["strict", "soft"]);
+    let mut per = "day";
+    let shop = Shop::open().await;
+    shop.put("settings", json!({"timeZone": "Asia/Kathmandu"})).await;
+    shop.set_cap(global_cap(1000, per, "conversion", enforcement)).await;
+
+    let mut today = date(2026, 6, 1);
+    let mut orders = Vec::new();
+    for step in 0..60 {
+        let action = choices.below(8);
+        eprintln!("step {step}: action {action} on {today}, per {per}");
+        match action {
+            0 => {
+                today += jiff::Span::new().days(*choices.pick(&[1, 1, 1, 2, 5, 26]));
+                shop.settle_at(&format!("{today}T{}:00+05:45", choices.pick(&["00:01", "12:00", "23:30"]))).await;
+            }
+            1 | 2 => {
+                per = *choices.pick(&["day", "week", "month", "lifetime"]);
+                let edit = shop.set_cap(global_cap(1000, per, "conversion", enforcement));
+                let delay = choices.below(30);
+                let order = async {
+                    for _ in 0..delay {
+                        tokio::task::yield_now().await;
+                    }
+                    shop.numbered_order(step, 10).await;
+                };
+                tokio::join!(edit, order);
+                orders.push((step, today));
+            }
+            3 if !orders.is_empty() => {
+                let (number, _) = orders.swap_remove(choices.below(orders.len()));
+                if choices.below(2) == 0 {
+                    shop.post(&format!("profiles/m{step}/merge"), json!({"from": format!("c{number}")})).await;
+                }
+                shop.numbered_order(number, -10).await;
+            }
+            _ => {
+                shop.numbered_order(step, 10).await;
+                orders.push((step, today));
+            }
+        }
+
+        let first_day = match per {
+            "day" => today,
+            "week" => today - jiff::Span::new().days(today.weekday().to_monday_zero_offset()),
+            "month" => today.first_of_month(),
+            _ => date(2026, 1, 1),
+        };
+        let expected = orders.iter().filter(|(_, day)| *day >= first_day).count();
+        assert_eq!(shop.spent_units().await, expected, "step {step}: {enforcement}, {per}, {today}, {orders:?}");
+    }
+}
+
+#[test]
+fn a_global_cap_counts_the_standing_orders_of_its_present_period() {
+    for seed in 0..soak(3) {
+        let bytes = random_bytes("periods", seed);
+        PausedRuntime::new().block_on(check_periods(Choices::new(&bytes)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_metric_keeps_its_past_under_another_aggregation_or_a_shorter_window() {
+    let shop = Shop::open().await;
+    let metric = json!({"id": "m", "name": "m", "aggregation": "sum", "events": ["buy"], "per": {"hours": 100}});
+    shop.import(json!({"behavioral-metrics": [metric]})).await;
+    let buy = |order: &str, value: i32| json!({"customerId": "ann", "type": "buy", "orderId": order, "value": value});
+    for (day, value) in [("2", 90), ("3", 20), ("4", 10)] {
+        shop.travel_to(&format!("2026-06-0{day}T12:00:00Z"));
+        shop.report("events", buy(day, value)).await;
+    }
+
+    for (patch, expected) in [
+        (json!({"aggregation": "avg"}), 40),
+        (json!({"aggregation": "max"}), 90),
+        (json!({"per": {"hours": 30}}), 20),
+        (json!({"aggregation": "sum"}), 30),
+    ] {
+        shop.put("behavioral-metrics/m", patch).await;
+        assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], expected);
+    }
+
+    for (order, value, expected) in [("5", 1, 31), ("2", -40, 31), ("3", -5, 26)] {
+        shop.report("events", buy(order, value)).await;
+        assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], expected);
+    }
+
+    for patch in [json!({"per": {"hours": 31}}), json!({"aggregation": "count"})] {
+        assert_refused(&shop.by(Role::Admin, "PUT", "behavioral-metrics/m", patch).await, 409, "would restart");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowded_rolling_metric_is_exact() {
+    let shop = Shop::open().await;
+    shop.post("behavioral-metrics", json!({"name": "m", "events": ["visit"], "per": {"hours": 24}})).await;
+    for _ in 0..200 {
+        shop.node.clock.advance(Duration::from_secs(1));
+        shop.report("events", json!({"customerId": "ann", "type": "visit"})).await;
+    }
+
+    shop.travel_to("2026-06-02T12:00:50.500Z");
+    assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], 150);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_profile_cap_needs_a_restart_where_the_history_lacks_its_past() {
+    for (event, placement) in [("decision", None), ("click", Some("Top")), ("impression", None)] {
+        let shop = Shop::open().await;
+        shop.activity().await;
+        let cap = |per| json!({"scope": "profile", "limit": 1, "per": per, "countOn": event, "placementId": placement});
+        shop.set_cap(cap("day")).await;
+        if event == "impression" {
+            let path = "/cluster/tenants/default/quotas?wait=all";
+            shop.node.call_as(Role::Operator, "PUT", path, r#"{"historySeconds": 200000}"#).await;
+        }
+
+        assert_refused(&shop.by(Role::Admin, "PUT", "offers/a", json!({"caps": [cap("week")]})).await, 409, "restart");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cap_on_decisions_counts_no_impression() {
+    let shop = Shop::open().await;
+    shop.set_cap(json!({"scope": "profile", "limit": 1, "countOn": "decision"})).await;
+
+    shop.report("respond", json!({"customerId": "ann", "offerId": "a", "outcome": "impression"})).await;
+    assert_eq!(names(&shop.recommend("ann").await), ["A"]);
+    assert!(names(&shop.recommend("ann").await).is_empty());
+}
