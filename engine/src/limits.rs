@@ -70,9 +70,6 @@ pub const OPT_OUTS_PER_ENTRY: usize = 16;
 pub const DECISION_STEPS_MAX: u32 = 100_000_000;
 /// Maximum size in bytes of an answer kept for retries. A larger answer is kept without its computed fields.
 pub const KEPT_ANSWER_BYTES: usize = 128 * 1_024;
-/// Maximum number of time buckets in one series of a rolling metric.
-/// Beyond it, buckets within 1/64 of the window are combined under the latest time.
-pub const METRIC_BUCKETS_PER_SERIES: usize = 128;
 /// Maximum length of the property value that names a metric's group, in bytes. Longer values are not counted.
 pub const METRIC_GROUP_BYTES: usize = 255;
 /// Maximum number of experiments that a profile takes part in at once. The outcome windows of all of them together are
