@@ -1,61 +1,30 @@
 //! Feeds one history to a node and to the naive ledger, and compares their numbers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Request;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use proffer_cluster::ports::clock::Clock;
 use proffer_engine::catalog::Role;
-use proffer_oracle::ledger::{BIKE, CONTACT_LIMIT, COST_PER_ACTION, Fact, KIT, Ledger, Numbers, OFFERS, Offer};
+use proffer_oracle::ledger::{Entry, Fact, Ledger, Numbers};
 use serde_json::{Value, json};
 
+use super::catalog::{Edit, catalog};
 use super::histories::{Route, Step};
+use super::pages::{self, Protocol};
 use super::reading::{self, get, items};
 use super::requests::Run;
 use crate::decision_log;
 use crate::node::{Node, Reply, key_of};
 
-/// Returns an offer whose caps and budget count everything, and are never reached.
-fn offer(id: Offer, paid_outcome: &str) -> Value {
-    let cap = |outcome: &str| json!({"key": outcome, "scope": "profile", "limit": 1000, "countOn": outcome});
-    let nonrefundable = json!({"key": "nonrefundable", "scope": "profile", "limit": 1000, "countOn": "conversion", "returnOnRefund": false});
-    json!({
-        "id": id, "name": id, "status": "active",
-        "caps": [cap("impression"), cap("click"), cap("conversion"), cap("redemption"), nonrefundable],
-        "budget": {"maxDailyBudget": 1_000_000, "costPerAction": COST_PER_ACTION, "countOn": paid_outcome},
-    })
-}
+/// A part of every refusal for lack of room.
+const NO_ROOM: &str = "factBytes";
 
-/// Returns the catalog that the naive ledger assumes. The flow `test` applies no policy, so it always chooses an offer.
-fn catalog() -> Value {
-    let pools =
-        OFFERS.map(|id| json!({"name": id, "offerId": id, "kind": "shared", "code": id, "terms": {"percent": 20}}));
-    let flow = json!({
-        "version": 2,
-        "nodes": [{"id": "all", "type": "inventory", "phase": 1, "position": 0, "config": {}}],
-        "flowConfig": {"experiment": {"enabled": true, "key": "test", "holdoutPercent": 50, "controlGroupAction": "no_offers"}},
-    });
-    json!({
-        "channels": [{"name": "web"}],
-        "offers": [offer(BIKE, "impression"), offer(KIT, "conversion")],
-        "code-pools": pools,
-        "decision-flows": [{"key": "test", "name": "Test", "draftConfig": flow}],
-        "contact-policies": [
-            {"name": "Total", "ruleType": "customer_total_cap", "config": {"maxTotal": CONTACT_LIMIT, "periodType": "alltime"}},
-            {"name": "Clicked", "ruleType": "outcome_based",
-                "config": {"outcomes": ["click"], "lookbackDays": 365, "action": "suppress_offer"}},
-        ],
-        "behavioral-metrics": [
-            {"name": "views", "outcomes": ["impression"]},
-            {"name": "clicks", "outcomes": ["click"]},
-            {"name": "orders", "outcomes": ["conversion"], "events": ["Order Completed"]},
-            {"name": "spent", "aggregation": "sum", "outcomes": ["conversion"], "events": ["Order Completed"]},
-            {"name": "donated", "aggregation": "sum", "events": ["Donated"]},
-        ],
-    })
-}
+/// The answer to a step: accepted, or the text of its refusal.
+type Verdict = Result<(), String>;
 
 async fn start_node() -> Node {
     let node = Node::start().await;
@@ -73,10 +42,37 @@ fn compare(actual: &Numbers, expected: &Numbers) -> Vec<String> {
     differing.map(|name| format!("{name} is {}, but must be {}", actual.get(name), expected.get(name))).collect()
 }
 
+fn verdict(reply: &Reply) -> Verdict {
+    if let Some(reason) = reply.headers.get("proffer-degraded") {
+        return Err(if reason == "room" { NO_ROOM.to_owned() } else { format!("degraded: {reason:?}") });
+    }
+
+    let answer: Value = serde_json::from_slice(&reply.bytes).unwrap_or_default();
+    let is_accepted = reply.status.is_success() && items(&answer["rejected"]).is_empty();
+    if is_accepted { Ok(()) } else { Err(answer.to_string()) }
+}
+
 /// Returns true if a full profile has refused a step that it may refuse.
-fn lacks_room(step: &Step, answer: &Value) -> bool {
-    let is_refund = matches!(step.entry.fact, Fact::Refund { .. } | Fact::CodeRefund { .. });
-    answer.to_string().contains("factBytes") && (!is_refund || step.route == Route::History)
+fn lacks_room(step: &Step, refusal: &str) -> bool {
+    let must_fit = match step.entry.fact {
+        Fact::Refund { .. } | Fact::CodeRefund { .. } => step.route != Route::History,
+        fact => matches!(fact, Fact::OptOut { .. } | Fact::OptIn { .. } | Fact::Erasure),
+    };
+    refusal.contains(NO_ROOM) && !must_fit
+}
+
+fn record(ledger: &mut Ledger, step: &Step) {
+    let entry = step.entry;
+    match (step.route, entry.fact) {
+        (Route::Removal, _) => ledger.remove(entry),
+        // `POST /respond` refuses an order that names an erased decision. A tracking message loses only its claim.
+        (route, Fact::Order { order, amount, .. }) if ledger.names_erased_decision(entry) => {
+            if route == Route::Tracking {
+                ledger.record(Entry { fact: Fact::Order { order, amount, claim: None }, ..entry });
+            }
+        }
+        _ => ledger.record(entry),
+    }
 }
 
 pub struct Driver {
@@ -120,7 +116,7 @@ impl Driver {
     /// Runs a history with fresh customers. Returns a line for each refused call and each wrong number.
     pub async fn differences(&mut self, history: &[Step]) -> Vec<String> {
         self.runs += 1;
-        let mut run = Run { number: self.runs, recommendations: BTreeMap::new() };
+        let mut run = Run { number: self.runs, ..Run::default() };
         let mut ledger = Ledger::default();
         let mut differences = Vec::new();
         let mut accepted = Vec::new();
@@ -130,52 +126,160 @@ impl Driver {
                 continue;
             }
 
-            let reply = self.send(&run, step).await;
-            let answer = reply.json();
-            if let Some(refusals) = self.refusals.as_mut().filter(|_| lacks_room(step, &answer)) {
-                *refusals += 1;
-                continue;
+            let is_void = ledger.is_void(step.entry);
+            let may_fail = is_void || ledger.names_erased_decision(step.entry);
+            if let Err(refusal) = self.take(&mut run, step).await {
+                if let Some(refusals) = self.refusals.as_mut().filter(|_| lacks_room(step, &refusal)) {
+                    *refusals += 1;
+                    ledger.refuse(step.entry);
+                    continue;
+                }
+                if !may_fail {
+                    differences.push(format!("step {} is refused: {refusal}", step.entry.key));
+                }
             }
 
-            accepted.push(*step);
-            if step.route == Route::Removal {
-                ledger.remove(step.entry);
-            } else {
-                ledger.record(step.entry);
-            }
-            if !reply.status.is_success() || !items(&answer["rejected"]).is_empty() {
-                differences.push(format!("step {} is refused: {answer}", step.entry.key));
-            } else if matches!(step.entry.fact, Fact::Proposition { .. }) {
-                run.recommendations.insert(step.entry.key, answer["recommendationId"].clone());
-            }
+            accepted.extend((!is_void).then_some(*step));
+            record(&mut ledger, step);
         }
+        differences.extend(self.undo_edit(&mut run).await.err());
 
-        let profiles = ledger.profiles();
-        differences.extend(compare(&reading::profiles(&self.node, &run, &ledger).await, &profiles));
+        differences.extend(compare(&reading::profiles(&self.node, &run, &ledger).await, &ledger.profiles()));
+        differences.extend(compare(&reading::opt_outs(&self.node, &run, &ledger).await, &ledger.opt_outs()));
         differences.extend(compare(&self.new_totals(&run).await, &ledger.totals()));
 
         if let Some(importer) = &self.importer {
-            let lines = self.export(&run, &ledger).await;
-            importer.ok("POST", "/api/v1/import", &json!({"history": lines}).to_string()).await;
-
-            let imported = reading::profiles(importer, &run, &ledger).await;
-            differences.extend(compare(&imported, &profiles).iter().map(|line| format!("after the import, {line}")));
+            let moved = self.differences_after_move(importer, &run, &ledger).await;
+            differences.extend(moved.iter().map(|line| format!("after the import, {line}")));
         }
         differences
     }
 
-    /// Sends a step at a time of its own.
-    async fn send(&self, run: &Run, step: &Step) -> Reply {
-        self.nodes().for_each(|node| node.clock.advance(Duration::from_millis(1)));
+    async fn differences_after_move(&self, importer: &Node, run: &Run, ledger: &Ledger) -> Vec<String> {
+        let files =
+            json!({"history": self.export(run, ledger).await, "opt-outs": self.export_opt_outs(run, ledger).await});
+        importer.ok("POST", "/api/v1/import", &files.to_string()).await;
+        let mut differences = compare(&reading::profiles(importer, run, ledger).await, &ledger.profiles());
 
-        let (path, body) = run.request(step);
-        if step.route != Route::Tracking {
-            return self.node.call("POST", &path, &body.to_string()).await;
+        // An alias also exports the opt-outs that it had before its merge, so it may have more.
+        let imported = reading::opt_outs(importer, run, ledger).await;
+        let expected = ledger.opt_outs();
+        let lost = expected.names().filter(|name| imported.get(name) == 0);
+        differences.extend(lost.map(|name| format!("it is lost that {name}")));
+        differences
+    }
+
+    fn pass(&self, time: Duration) {
+        self.nodes().for_each(|node| node.clock.advance(time));
+    }
+
+    /// Takes a step at a time of its own.
+    async fn take(&self, run: &mut Run, step: &Step) -> Verdict {
+        self.pass(Duration::from_millis(1));
+
+        match (step.route, step.entry.fact) {
+            (Route::Edit(edit), _) => self.edit(run, edit).await,
+            (Route::Page(protocol), Fact::Proposition { offer, .. }) => {
+                let customer = run.customer_id(step.entry.customer);
+                let reply = protocol.decide(&self.node, &customer, offer).await;
+                verdict(&reply)?;
+
+                run.page_answers.insert(step.entry.key, reply.json());
+                run.recommendations.insert(step.entry.key, self.latest_recommendation().await);
+                Ok(())
+            }
+            (Route::Page(protocol), Fact::Outcome { action, offer, decision: Some(decision) }) => {
+                let lost = self.lost_outcomes().await;
+                verdict(&protocol.report(&self.node, &run.page_answers[&decision], offer, action).await)?;
+                if self.lost_outcomes().await == lost { Ok(()) } else { Err(NO_ROOM.to_owned()) }
+            }
+            (_, fact) => {
+                let reply = self.send(run, step).await;
+                verdict(&reply)?;
+
+                match fact {
+                    Fact::Proposition { .. } => {
+                        run.recommendations.insert(step.entry.key, reply.json()["recommendationId"].take());
+                    }
+                    // The time of an erasure is rounded up.
+                    Fact::Erasure => self.pass(Duration::from_secs(10)),
+                    _ => {}
+                }
+                Ok(())
+            }
+        }
+    }
+
+    async fn send(&self, run: &Run, step: &Step) -> Reply {
+        let (method, path, mut body) = run.request(step);
+        match step.route {
+            Route::Tracking => {
+                let write_key = STANDARD.encode(format!("{}:", key_of(Role::Channel)));
+                let request = Request::post(path).header("Authorization", format!("Basic {write_key}"));
+                self.node.send(request.body(Body::from(body.to_string())).unwrap()).await
+            }
+            Route::PageTracking => {
+                let customer = run.customer_id(step.entry.customer);
+                body["batch"][0]["userId"] = Protocol::Web.token(&self.node, &customer).await;
+                body["writeKey"] = json!(Protocol::Web.site_key());
+                pages::browse(&self.node, &path, body).await
+            }
+            _ if body.is_null() => self.node.call(method, &path, "").await,
+            _ => self.node.call(method, &path, &body.to_string()).await,
+        }
+    }
+
+    /// Undoes the edit that is in force, or else makes this one.
+    async fn edit(&self, run: &mut Run, edit: Edit) -> Verdict {
+        if run.inverse.is_some() {
+            return self.undo_edit(run).await;
         }
 
-        let write_key = STANDARD.encode(format!("{}:", key_of(Role::Channel)));
-        let request = Request::post(path).header("Authorization", format!("Basic {write_key}"));
-        self.node.send(request.body(Body::from(body.to_string())).unwrap()).await
+        let [body, inverse] = edit.bodies(&self.node.ok("GET", &edit.path(), "").await);
+        match verdict(&self.node.call("PUT", &edit.path(), &body.to_string()).await) {
+            Err(refusal) if edit.may_need_restart() && refusal.contains("restart") => return Ok(()),
+            other => other?,
+        }
+
+        run.inverse = Some((edit.path(), inverse));
+        if edit.is_brief() { self.undo_edit(run).await } else { Ok(()) }
+    }
+
+    async fn undo_edit(&self, run: &mut Run) -> Verdict {
+        let Some((path, body)) = run.inverse.take() else { return Ok(()) };
+        verdict(&self.node.call("PUT", &path, &body.to_string()).await)
+    }
+
+    async fn lost_outcomes(&self) -> Option<String> {
+        self.refusals?;
+        Some(pages::lost_outcomes(&self.node).await)
+    }
+
+    /// Returns the `recommendationId` of the decision in this millisecond. A page's answer does not have it.
+    async fn latest_recommendation(&self) -> Value {
+        let (records, _) = decision_log::read(&self.node, "", &self.cursor).await;
+        let time = |record: &Value| record["time"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
+        let mut decisions = records.iter().filter(|record| record["type"] == "proposition");
+
+        let latest = decisions.find(|record| time(record).as_millisecond() == self.node.clock.wall().0);
+        latest.map_or(Value::Null, |record| record["recommendationId"].clone())
+    }
+
+    /// Returns the lines that `proffer export opt-outs` writes for a run's ids.
+    async fn export_opt_outs(&self, run: &Run, ledger: &Ledger) -> Vec<Value> {
+        let ids: Vec<String> = ledger.ids().into_iter().map(|id| run.customer_id(id)).collect();
+        let mut lines = reading::all_items(&self.node, "opt-outs?").await;
+        lines.retain(|line| ids.iter().any(|id| line["customerId"] == *id));
+
+        // An export has only the hash of an erased id, so the tenant brings its own suppression list.
+        for id in ledger.ids().into_iter().filter(|id| ledger.was_erased(id)).map(|id| run.customer_id(id)) {
+            if self.node.call("GET", &format!("/api/v1/profiles/{id}"), "").await.status == 404 {
+                let stored = get(&self.node, &format!("profiles/{id}/preferences")).await;
+                let line = |one: &Value| json!({"customerId": id, "scope": one["scope"], "id": one["id"]});
+                lines.extend(items(&stored["optOuts"]).iter().map(line));
+            }
+        }
+        lines
     }
 
     /// Returns what a run has added to the totals, and its training labels.
@@ -198,19 +302,14 @@ impl Driver {
     async fn export(&self, run: &Run, ledger: &Ledger) -> Vec<Value> {
         let ids: Vec<Value> = ledger.customers().into_iter().map(|customer| run.customer_id(customer).into()).collect();
         let mut lines = Vec::new();
-        let mut path = "profiles?history=true".to_owned();
-        loop {
-            let page = get(&self.node, &path).await;
-            for profile in items(&page["items"]).iter().filter(|profile| ids.contains(&profile["customerId"])) {
-                for mut line in items(&profile["history"]).iter().cloned() {
-                    line["customerId"] = profile["customerId"].clone();
-                    line["occurrence"] = json!(lines.len() + 1);
-                    lines.push(line);
-                }
+        let profiles = reading::all_items(&self.node, "profiles?history=true&").await;
+        for profile in profiles.iter().filter(|profile| ids.contains(&profile["customerId"])) {
+            for mut line in items(&profile["history"]).iter().cloned() {
+                line["customerId"] = profile["customerId"].clone();
+                line["occurrence"] = json!(lines.len() + 1);
+                lines.push(line);
             }
-
-            let Some(cursor) = page["nextCursor"].as_str() else { return lines };
-            path = format!("profiles?history=true&cursor={cursor}");
         }
+        lines
     }
 }

@@ -3,14 +3,18 @@
 use std::fmt;
 
 use proffer_fuzz::Choices;
-use proffer_oracle::ledger::{Action, Arm, Claim, Customer, Entry, Fact, Key, OFFERS, Offer, Source};
+use proffer_oracle::ledger::{Action, Arm, Claim, Customer, Entry, Fact, KIT, Key, OFFERS, Offer, Source};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::catalog::{Edit, METRICS};
+use super::pages::{PROTOCOLS, Protocol};
 use Feature::*;
 
 const ANN: Customer = "ann";
 /// Another id of Ann.
 const LEAD: Customer = "lead";
+/// A third id of Ann, which is merged into the second.
+const OLD: Customer = "old";
 /// The only customer in the control arm.
 const CEM: Customer = "cem";
 /// Another id of Cem, which gets no decisions.
@@ -65,6 +69,18 @@ pub enum Feature {
     RemovedImports,
     /// The profiles move to another cluster at the end.
     ExportAndImport,
+    /// Ann has a third id.
+    Chains,
+    /// Opt-outs of one offer or of all, and opt-ins, under any id.
+    OptOuts,
+    /// Ann is erased under any id, and a job may report her orders again.
+    Erasures,
+    /// An edit of the catalog, and later its inverse.
+    Edits,
+    /// A page with a customer token asks for a decision, and reports outcomes with its event token.
+    Pages,
+    /// Such a page sends views, clicks, events and one order with Segment's SDK.
+    PageTracking,
 }
 
 /// All features. The law holds for any mix of them.
@@ -95,6 +111,12 @@ pub const FEATURES: &[Feature] = &[
     CorrectedImports,
     RemovedImports,
     ExportAndImport,
+    Chains,
+    OptOuts,
+    Erasures,
+    Edits,
+    Pages,
+    PageTracking,
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -103,6 +125,10 @@ pub enum Route {
     Api,
     /// A refund that goes to `POST /respond` with this offer, and not to `POST /events`.
     Respond(Offer),
+    Page(Protocol),
+    PageTracking,
+    /// Makes the edit, or undoes it if it is in force.
+    Edit(Edit),
     Tracking,
     History,
     /// A history line with `deleted`.
@@ -152,6 +178,9 @@ pub fn generate(seed: u32, features: &[Feature]) -> Vec<Step> {
     for _ in 0..2 + generator.choices.below(3) {
         generator.visit();
     }
+    if generator.steps.iter().any(|step| step.entry.customer == OLD) || generator.rarely_draws(Chains) {
+        generator.send(LEAD, Route::Api, None, Fact::Merge { from: OLD });
+    }
     if generator.draws(Merges) {
         generator.send(ANN, Route::Api, None, Fact::Merge { from: LEAD });
     }
@@ -159,6 +188,10 @@ pub fn generate(seed: u32, features: &[Feature]) -> Vec<Step> {
     if generator.draws(Shuffles) {
         generator.shuffle();
     }
+
+    generator.scatter_erasures();
+    generator.scatter_consent();
+    generator.scatter_edit();
     generator.steps
 }
 
@@ -196,7 +229,11 @@ impl Generator<'_> {
     /// Adds a step, and perhaps its retry. Returns its key.
     fn send(&mut self, customer: Customer, route: Route, needs: Option<Key>, fact: Fact) -> Key {
         let key = self.key();
-        let source = if route == Route::History { Source::Imported } else { Source::Live };
+        let source = match route {
+            Route::History => Source::Imported,
+            Route::PageTracking => Source::Page,
+            _ => Source::Live,
+        };
         let step = Step { route, entry: Entry { key, customer, source, fact }, needs };
         self.steps.push(step);
 
@@ -218,15 +255,99 @@ impl Generator<'_> {
         key
     }
 
+    fn id_of_ann(&mut self) -> Customer {
+        if self.rarely_draws(Chains) { OLD } else { *self.choices.pick(&[ANN, LEAD]) }
+    }
+
+    fn has_order_of_page(&self) -> bool {
+        self.steps.iter().any(|step| step.route == Route::PageTracking && matches!(step.entry.fact, Fact::Order { .. }))
+    }
+
+    /// Inserts a step at a random place. Late places are more likely, because more has happened by then.
+    fn scatter(&mut self, customer: Customer, route: Route, fact: Fact) {
+        let places = self.steps.len() + 1;
+        let place = (self.choices.below(places) + self.choices.below(places)).min(places - 1);
+
+        let entry = Entry { key: self.key(), customer, source: Source::Live, fact };
+        self.steps.insert(place, Step { route, entry, needs: None });
+    }
+
+    fn scatter_consent(&mut self) {
+        if !self.draws(OptOuts) {
+            return;
+        }
+
+        let scopes = [None, Some(*self.choices.pick(&OFFERS))];
+        for _ in 0..=self.choices.below(3) {
+            let offer = *self.choices.pick(&scopes);
+            let customer = self.choices.pick(&self.steps).entry.customer;
+            self.scatter(customer, Route::Api, Fact::OptOut { offer });
+
+            if self.choices.flag() {
+                let customer = self.id_of_ann();
+                self.scatter(customer, Route::Api, Fact::OptIn { offer });
+            }
+        }
+    }
+
+    fn scatter_erasures(&mut self) {
+        while self.rarely_draws(Erasures) {
+            let customer = self.id_of_ann();
+            self.scatter(customer, Route::Api, Fact::Erasure);
+
+            for Step { route, entry, needs } in self.steps.clone() {
+                let is_repeatable =
+                    matches!(entry.fact, Fact::Order { .. } | Fact::Redemption { .. } | Fact::Merge { .. });
+                if is_repeatable && entry.source == Source::Live && self.choices.flag() {
+                    self.send(entry.customer, route, needs, entry.fact);
+                }
+            }
+        }
+    }
+
+    /// Edits are rare, because each one rebuilds the catalog.
+    fn scatter_edit(&mut self) {
+        if !self.rarely_draws(Edits) {
+            return;
+        }
+
+        let offer = *self.choices.pick(&OFFERS);
+        let metric = *self.choices.pick(&METRICS);
+        let edits = [
+            Edit::RenameOffer(offer),
+            Edit::RenameCaps(offer),
+            Edit::MakeCapsWeekly(offer),
+            Edit::RaiseBudget(offer),
+            Edit::PauseOffer(offer),
+            Edit::RemoveCaps(offer),
+            Edit::PauseMetric(metric),
+            Edit::MakeMetricWeekly(metric),
+        ];
+
+        let edit = *self.choices.pick(&edits);
+        for _ in 0..2 {
+            self.scatter(ANN, Route::Edit(edit), Fact::Edit);
+        }
+    }
+
     /// Adds a decision, and what follows from it.
     fn visit(&mut self) {
-        let customer = if self.rarely_draws(Holdout) { CEM } else { *self.choices.pick(&[ANN, LEAD]) };
+        let customer = if self.rarely_draws(Holdout) { CEM } else { self.id_of_ann() };
         let offer = *self.choices.pick(&OFFERS);
         let arm = arm_of(customer);
-        let proposition = self.send(customer, Route::Api, None, Fact::Proposition { offer, arm });
+        let route = if self.rarely_draws(Pages) { Route::Page(*self.choices.pick(&PROTOCOLS)) } else { Route::Api };
+        let proposition = self.send(customer, route, None, Fact::Proposition { offer, arm });
 
         for action in [Action::Impression, Action::Click] {
-            if arm == Arm::Treatment && self.choices.flag() {
+            if arm == Arm::Treatment && route != Route::Api && self.draws(Pages) {
+                let decision = Some(proposition);
+                self.send(customer, route, decision, Fact::Outcome { action, offer, decision });
+            }
+
+            // The other offer pays for impressions, so a page can report only those that are reserved.
+            if arm == Arm::Treatment && offer == KIT && self.draws(PageTracking) {
+                self.send(customer, Route::PageTracking, None, Fact::Outcome { action, offer, decision: None });
+            } else if arm == Arm::Treatment && self.choices.flag() {
                 let decision = (!self.draws(UnnamedDecisions)).then_some(proposition);
                 self.report(customer, decision, Fact::Outcome { action, offer, decision });
             }
@@ -241,6 +362,9 @@ impl Generator<'_> {
         if self.rarely_draws(Events) {
             let amount = self.amount(5);
             self.report(customer, None, Fact::Donation { amount });
+            if self.draws(PageTracking) {
+                self.send(customer, Route::PageTracking, None, Fact::Donation { amount });
+            }
         }
         if self.rarely_draws(Imports) {
             self.import(offer);
@@ -286,6 +410,11 @@ impl Generator<'_> {
         if self.rarely_draws(DifferingAmounts) {
             let amount = self.amount(50);
             self.report(customer, Some(report), Fact::Order { order, amount, claim: None });
+        }
+        if !self.has_order_of_page() && self.rarely_draws(PageTracking) {
+            let amount = self.amount(50);
+            let order = if self.choices.flag() { order } else { self.key() };
+            self.send(customer, Route::PageTracking, None, Fact::Order { order, amount, claim: None });
         }
         if customer == ANN && self.draws(ImportedOrders) {
             self.send(ANN, Route::History, None, without_decision);

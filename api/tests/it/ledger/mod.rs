@@ -1,9 +1,11 @@
-//! The laws of sums and of room (docs/adr/0079): after any history, every number of the HTTP routes equals that of the naive ledger.
+//! The four laws (docs/adr/0079): after any history, every number of the HTTP routes equals that of the naive ledger.
 //!
 //! docs/testing.md describes the variables `LEDGER_FEATURES` and `LEDGER_SEEDS`.
 
+mod catalog;
 mod driver;
 mod histories;
+mod pages;
 mod reading;
 mod requests;
 
@@ -14,6 +16,7 @@ use proffer_fuzz::soak;
 use crate::node::PausedRuntime;
 use driver::Driver;
 use histories::{FEATURES, Feature, Step};
+pub use reading::labels_of;
 
 /// Experiment results and exports read all profiles, so a node must not collect too many.
 const HISTORIES_PER_NODE: usize = 100;

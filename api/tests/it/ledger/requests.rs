@@ -9,10 +9,15 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::histories::{Route, Step, arm_of};
 
 /// One run of a history. Each run has its own customers and keys, so that many can share a node.
+#[derive(Default)]
 pub struct Run {
     pub number: u32,
     /// The `recommendationId` of each decision so far.
     pub recommendations: BTreeMap<Key, Value>,
+    /// The answer to each decision of a page.
+    pub page_answers: BTreeMap<Key, Value>,
+    /// The path and the body that undo the edit in force.
+    pub inverse: Option<(String, Value)>,
 }
 
 /// Joins two objects, and leaves out their null fields.
@@ -23,7 +28,7 @@ fn joined(mut body: Value, more: Value) -> Value {
     body
 }
 
-fn outcome_name(action: Action) -> &'static str {
+pub fn outcome_name(action: Action) -> &'static str {
     match action {
         Action::Impression => "impression",
         Action::Click => "click",
@@ -46,11 +51,33 @@ impl Run {
         self.recommendations.get(&decision?)
     }
 
+    /// Returns the method, the path and the body of a step's call.
+    pub fn request(&self, step: &Step) -> (&'static str, String, Value) {
+        let profile = format!("/api/v1/profiles/{}", self.customer_id(step.entry.customer));
+        let choice = |verb: &str, offer: Option<Offer>| {
+            let scope = json!({"scope": offer.map_or("all", |_| "offer"), "id": offer});
+            ("PATCH", format!("{profile}/preferences"), json!({verb: [scope]}))
+        };
+
+        match step.entry.fact {
+            Fact::OptOut { offer } => choice("optOut", offer),
+            Fact::OptIn { offer } => choice("optIn", offer),
+            Fact::Erasure => ("DELETE", profile, Value::Null),
+            _ => {
+                let (path, body) = self.post(step);
+                ("POST", path, body)
+            }
+        }
+    }
+
     /// Returns the path and the body of a step's `POST`.
-    pub fn request(&self, step: &Step) -> (String, Value) {
+    fn post(&self, step: &Step) -> (String, Value) {
         match step.route {
+            Route::Page(_) | Route::Edit(_) => panic!("the driver makes several calls for {step}"),
             Route::Api | Route::Respond(_) => self.api_request(step),
-            Route::Tracking => ("/v1/batch".to_owned(), json!({"batch": [self.message(step.entry)]})),
+            Route::Tracking | Route::PageTracking => {
+                ("/v1/batch".to_owned(), json!({"batch": [self.message(step.entry)]}))
+            }
             Route::History => ("/api/v1/import/history".to_owned(), self.history_line(step.entry)),
             Route::Removal => {
                 ("/api/v1/import/history".to_owned(), joined(self.history_line(step.entry), json!({"deleted": true})))
@@ -92,6 +119,7 @@ impl Run {
             Fact::Merge { from } => {
                 return (format!("/api/v1/profiles/{customer}/merge"), json!({"from": self.customer_id(from)}));
             }
+            fact => panic!("no POST reports {fact:?}"),
         };
 
         let key = matches!(path, "respond" | "events").then(|| self.id(step.entry.key));

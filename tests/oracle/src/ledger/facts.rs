@@ -25,9 +25,11 @@ pub struct Entry {
 /// The origin of a report, in rising order of trust.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
+    /// A tracking message of a page that shows a customer token.
+    Page,
     /// A line of another system's history.
     Imported,
-    /// A server's call.
+    /// A server's call, or a page's decision or outcome with an event token.
     Live,
 }
 
@@ -51,6 +53,37 @@ pub enum Fact {
     CodeRefund { order: Key, offer: Offer },
     /// Another id turned out to be this customer.
     Merge { from: Customer },
+    /// The customer refuses an offer, or else all offers.
+    OptOut { offer: Option<Offer> },
+    /// The customer takes back the opt-outs of this scope.
+    OptIn { offer: Option<Offer> },
+    /// The person is erased under all ids.
+    Erasure,
+    /// What an erasure has left behind. Nobody reports this.
+    Erased(Trace),
+    /// The catalog was edited in a way that changes no number.
+    Edit,
+}
+
+/// Something that an erasure remembers, so that it does not count again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trace {
+    /// An id, whose earlier history is not imported again.
+    Id(Customer),
+    /// An order.
+    Order(Key),
+    /// An order's use of an offer's code.
+    Redemption(Key, Offer),
+}
+
+impl Fact {
+    /// Returns the decision that the fact names.
+    pub(super) fn decision(self) -> Option<Key> {
+        match self {
+            Fact::Outcome { decision, .. } | Fact::Order { claim: Some(Claim::Named(_, decision)), .. } => decision,
+            _ => None,
+        }
+    }
 }
 
 /// An arm of the experiment.

@@ -10,12 +10,13 @@ mod facts;
 mod numbers;
 mod orders;
 mod person;
+mod privacy;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 
-pub use facts::{Action, Arm, Claim, Customer, Entry, Fact, Key, Offer, Source};
+pub use facts::{Action, Arm, Claim, Customer, Entry, Fact, Key, Offer, Source, Trace};
 pub use numbers::{BIKE, CONTACT_LIMIT, COST_PER_ACTION, KIT, Numbers, OFFERS};
 use person::Person;
 
@@ -23,17 +24,25 @@ use person::Person;
 #[derive(Debug, Default)]
 pub struct Ledger {
     entries: Vec<Entry>,
+    /// The entries of each erased person. Only reports and budgets still count them.
+    erased: Vec<Vec<Entry>>,
 }
 
 impl Ledger {
     /// Appends an entry, unless a checkout would decline it: a profile redeems once for an order, and a code's refund never waits.
     pub fn record(&mut self, entry: Entry) {
+        if self.is_void(entry) || Person::new(self.entries_of(entry.customer)).exceeds_daily_limit(entry) {
+            return;
+        }
+
         let redeemers = |order, offer| -> Vec<Customer> {
             let own =
                 self.entries_of(entry.customer).filter(|earlier| earlier.fact == Fact::Redemption { order, offer });
             own.map(|earlier| earlier.customer).collect()
         };
         let customers = match entry.fact {
+            Fact::Erasure => return self.erase(entry),
+            Fact::OptIn { offer } => return self.opt_in(entry.customer, offer),
             Fact::Redemption { order, offer } if !redeemers(order, offer).is_empty() => Vec::new(),
             // The refund is noted under each id that has redeemed, so that a later merge does not extend it.
             Fact::CodeRefund { order, offer } => redeemers(order, offer),
@@ -60,7 +69,7 @@ impl Ledger {
             let person = Person::new(self.entries_of(customer));
             numbers.add_metrics(customer, &person);
             numbers.add_caps(customer, &person);
-            numbers.add_policies(customer, &person);
+            numbers.add_policies(customer, &person, |offer| self.is_opted_out(customer, offer));
         }
         numbers
     }
@@ -74,6 +83,12 @@ impl Ledger {
             numbers.add_budgets(&person);
             numbers.add_experiment(&person);
             numbers.add_labels(&person);
+        }
+
+        for entries in &self.erased {
+            let person = Person::new(entries.iter().copied()).live();
+            numbers.add_reports(&person);
+            numbers.add_budgets(&person);
         }
         numbers
     }

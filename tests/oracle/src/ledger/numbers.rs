@@ -69,10 +69,10 @@ impl Numbers {
         }
     }
 
-    pub(super) fn add_policies(&mut self, customer: Customer, person: &Person) {
+    pub(super) fn add_policies(&mut self, customer: Customer, person: &Person, is_opted_out: impl Fn(Offer) -> bool) {
         let contacts: usize = OFFERS.into_iter().map(|offer| person.impressions(offer).len()).sum();
         for offer in OFFERS {
-            let is_allowed = contacts < CONTACT_LIMIT && person.clicks(offer).is_empty();
+            let is_allowed = contacts < CONTACT_LIMIT && person.clicks(offer).is_empty() && !is_opted_out(offer);
             self.add(format!("{customer} may see {offer}"), is_allowed.into());
         }
     }

@@ -50,7 +50,7 @@ impl Person {
             }
         }
 
-        entries.sort_by_key(|entry| entry.source);
+        entries.sort_by_key(|entry| entry.source != Source::Imported);
         let imported = entries.iter().filter(|entry| entry.source == Source::Imported);
         let seen_before = imported.filter_map(|entry| match entry.fact {
             Fact::Outcome { action: Action::Impression, offer, .. } => Some(offer),
@@ -61,8 +61,20 @@ impl Person {
 
     /// Leaves out the imported facts. They count in no total, but still show that the person knew an offer.
     pub(super) fn live(mut self) -> Person {
-        self.entries.retain(|entry| entry.source == Source::Live);
+        self.entries.retain(|entry| entry.source != Source::Imported);
         self
+    }
+
+    /// A page's clicks count once for each offer and day. So do its views that find no proposition.
+    pub(super) fn exceeds_daily_limit(&self, entry: Entry) -> bool {
+        let (Source::Page, Fact::Outcome { action, offer, .. }) = (entry.source, entry.fact) else { return false };
+        if action == Action::Click {
+            return self.clicks(offer).iter().any(|click| click.source == Source::Page);
+        }
+
+        let views = self.reported_impressions(offer);
+        self.propositions_before(offer, Time::MAX).all(|proposition| any_joins(&views, proposition))
+            && views.iter().any(|view| view.source != Source::Imported && view.proposition.is_none())
     }
 
     pub(super) fn timeline(&self) -> impl Iterator<Item = (Time, Entry)> {
@@ -92,7 +104,7 @@ impl Person {
     pub(super) fn knows(&self, offer: Offer, time: Time) -> bool {
         let outcomes = [self.reported(Action::Impression, offer), self.reported(Action::Click, offer)].concat();
         self.seen_before.contains(&offer)
-            || outcomes.iter().any(|outcome| outcome.source == Source::Live && outcome.time < time)
+            || outcomes.iter().any(|outcome| outcome.source != Source::Imported && outcome.time < time)
             || self.propositions_before(offer, time).next().is_some()
     }
 
@@ -142,7 +154,7 @@ impl Person {
         let claiming = orders.iter().filter(|order| order.implies_impression(offer));
         let mut reactions = self.clicks(offer);
         reactions.extend(claiming.filter_map(|order| order.conversion(offer)));
-        reactions.retain(|reaction| reaction.source == Source::Live);
+        reactions.retain(|reaction| reaction.source != Source::Imported);
 
         let mut impressions = self.reported_impressions(offer);
         for reaction in reactions {

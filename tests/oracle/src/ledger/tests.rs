@@ -128,3 +128,14 @@ fn a_code_refund_from_before_a_merge_leaves_the_other_redemption() {
     ledger.report("ann", &[REDEEMED, Fact::CodeRefund { order: 1, offer: KIT }, MERGED]);
     ledger.assert(&[("ann cap kit redemption", 1)]);
 }
+
+#[test]
+fn an_erasure_keeps_totals_and_opt_outs_and_a_repeated_order_counts_nothing() {
+    let mut ledger = Ledger::default();
+    ledger.report("ann", &[PROPOSED, order(80, NAMED), Fact::OptOut { offer: Some(KIT) }, MERGED, Fact::Erasure]);
+    ledger.report("lead", &[order(80, NAMED), refund(1, None), PROPOSED]);
+    ledger.assert(&[("report kit proposed", 1), ("report kit revenue", 80), ("treatment customers", 0)]);
+
+    ledger.report("ann", &[Fact::OptIn { offer: Some(KIT) }]);
+    ledger.assert(&[("lead metric spent", 0), ("lead may see kit", 0), ("ann may see kit", 1)]);
+}

@@ -1,0 +1,115 @@
+//! Opt-outs and erasures, and the reports that they make void.
+
+use std::collections::BTreeSet;
+
+use super::facts::{Customer, Entry, Fact, Offer, Source, Trace};
+use super::{Ledger, Numbers, OFFERS};
+
+impl Ledger {
+    /// Returns every id that a report has used.
+    pub fn ids(&self) -> BTreeSet<Customer> {
+        let ids = self.entries.iter().flat_map(|entry| match entry.fact {
+            Fact::Merge { from } => vec![entry.customer, from],
+            _ => vec![entry.customer],
+        });
+        ids.collect()
+    }
+
+    /// Returns the offers that each id has opted out of.
+    pub fn opt_outs(&self) -> Numbers {
+        let mut numbers = Numbers::default();
+        for id in self.ids() {
+            for offer in OFFERS.into_iter().filter(|offer| self.is_opted_out(id, offer)) {
+                numbers.add(format!("{id} opted out of {offer}"), 1);
+            }
+        }
+        numbers
+    }
+
+    /// Returns true if an opt-out or an erasure keeps the whole entry from counting.
+    pub fn is_void(&self, entry: Entry) -> bool {
+        let has = |fact| self.has(entry.customer, fact);
+        let is_barred = match entry.source {
+            Source::Page => has(Fact::OptOut { offer: None }),
+            Source::Imported => self.was_erased(entry.customer),
+            Source::Live => false,
+        };
+
+        // An id that was merged after the erasure may have brought its own report of the order.
+        let is_erased = |trace| has(Fact::Erased(trace)) && !self.traces(entry.customer).contains(&trace);
+        let is_retry = self.erased.iter().flatten().any(|earlier| *earlier == entry);
+
+        is_barred
+            || match entry.fact {
+                Fact::Proposition { offer, .. } => self.is_opted_out(entry.customer, offer),
+                Fact::Outcome { .. } | Fact::Donation { .. } => is_retry || self.names_erased_decision(entry),
+                Fact::Order { order, .. } | Fact::Refund { order, .. } => is_retry || is_erased(Trace::Order(order)),
+                Fact::Redemption { order, offer } => is_erased(Trace::Redemption(order, offer)),
+                _ => false,
+            }
+    }
+
+    /// Returns true if the entry names a decision from before an erasure of its customer.
+    pub fn names_erased_decision(&self, entry: Entry) -> bool {
+        self.erased.iter().flatten().any(|earlier| Some(earlier.key) == entry.fact.decision())
+    }
+
+    /// Returns true if the id was ever erased.
+    pub fn was_erased(&self, id: Customer) -> bool {
+        self.has(id, Fact::Erased(Trace::Id(id)))
+    }
+
+    /// Notes a call that was refused for lack of room. Such a merge still gives each person the opt-outs of the other.
+    pub fn refuse(&mut self, entry: Entry) {
+        let Fact::Merge { from } = entry.fact else { return };
+        let mut opt_outs: Vec<Entry> = self.entries_of(from).chain(self.entries_of(entry.customer)).collect();
+        opt_outs.retain(|known| matches!(known.fact, Fact::OptOut { .. }));
+
+        for customer in [from, entry.customer] {
+            self.entries.extend(opt_outs.iter().map(|known| Entry { customer, ..*known }));
+        }
+    }
+
+    pub(super) fn is_opted_out(&self, customer: Customer, offer: Offer) -> bool {
+        [None, Some(offer)].into_iter().any(|offer| self.has(customer, Fact::OptOut { offer }))
+    }
+
+    /// Lifts the opt-outs of one scope that the person has now.
+    pub(super) fn opt_in(&mut self, customer: Customer, offer: Option<Offer>) {
+        let own: Vec<Entry> = self.entries_of(customer).collect();
+        self.entries.retain(|entry| !own.contains(entry) || entry.fact != Fact::OptOut { offer });
+    }
+
+    /// Sets a person's entries aside. Each id is then a person of its own, with the opt-outs and the traces of all.
+    pub(super) fn erase(&mut self, erasure: Entry) {
+        let own: Vec<Entry> = self.entries_of(erasure.customer).collect();
+        let mut ids = self.ids();
+        ids.retain(|id| self.resolve(id) == self.resolve(erasure.customer));
+        ids.insert(erasure.customer);
+
+        let mut kept: Vec<Fact> = own.iter().map(|entry| entry.fact).collect();
+        kept.retain(|fact| matches!(fact, Fact::OptOut { .. } | Fact::Erased(_)));
+        kept.extend(self.traces(erasure.customer).into_iter().map(Fact::Erased));
+        kept.extend(ids.iter().map(|id| Fact::Erased(Trace::Id(id))));
+
+        self.entries.retain(|entry| !own.contains(entry));
+        self.erased.push(own);
+        for customer in ids {
+            self.entries.extend(kept.iter().map(|&fact| Entry { customer, fact, ..erasure }));
+        }
+    }
+
+    /// Returns a person's orders and redemptions.
+    fn traces(&self, customer: Customer) -> Vec<Trace> {
+        let traces = self.entries_of(customer).filter_map(|entry| match entry.fact {
+            Fact::Order { order, .. } => Some(Trace::Order(order)),
+            Fact::Redemption { order, offer } => Some(Trace::Redemption(order, offer)),
+            _ => None,
+        });
+        traces.collect()
+    }
+
+    fn has(&self, customer: Customer, fact: Fact) -> bool {
+        self.entries_of(customer).any(|entry| entry.fact == fact)
+    }
+}
