@@ -192,6 +192,20 @@ async fn a_move_keeps_refunds_events_properties_and_exchange_rates() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn two_orders_from_one_proposition_both_survive_a_move() {
+    let old = shop(json!([cap("profile", 2)])).await;
+    let named = json!({"recommendationId": old.recommend("ann").await["recommendationId"]});
+    for order in ["1", "2"] {
+        old.report("respond", with(outcome(order, 50), named.clone())).await;
+    }
+
+    let new = shop(json!([cap("profile", 2)])).await;
+    import(&new, &export(&old).await).await;
+    assert_eq!(metrics(&new).await["spent"], 100);
+    assert_eq!(names(&new.simulate("ann").await), NOTHING);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refund_that_overtakes_its_order_waits_for_it() {
     for (refund, left, taken) in [(-30, 50, 1), (-80, 0, 0)] {
         let shop = shop(json!([cap("global", 100)])).await;
@@ -255,8 +269,14 @@ async fn an_order_counts_in_both_arms_although_only_the_treated_have_the_coupon(
     shop.flow(json!([]), json!({"experiment": {"enabled": true, "key": "test", "holdoutPercent": 50}})).await;
 
     let mut customers = [0, 0];
-    for number in 0..60 {
+    let quotas = [57, 63];
+    for number in 0..200 {
         let customer = format!("c{number}");
+        let arm = usize::from(names(&shop.simulate(&customer).await).is_empty());
+        if customers[arm] == quotas[arm] {
+            continue;
+        }
+
         let is_held_out = names(&shop.recommend(&customer).await).is_empty();
         customers[usize::from(is_held_out)] += 1;
         if customers[usize::from(is_held_out)] % 3 == 0 {
@@ -267,11 +287,15 @@ async fn an_order_counts_in_both_arms_although_only_the_treated_have_the_coupon(
 
     for query in ["outcome=conversion", "offerId=a"] {
         let results = shop.get(&format!("experiments/test/results?{query}")).await;
-        for (arm, buyers, total) in [("treatment", customers[0] / 3, 80), ("control", customers[1] / 3, 100)] {
+        for (arm, buyers, total) in [("treatment", 19, 80), ("control", 21, 100)] {
             let arm = &results["arms"][arm];
-            assert!(buyers > 0);
             assert_eq!([&arm["converted"], &arm["revenue"]], [buyers, buyers * total], "{query}");
         }
+
+        let cents = |number: &Value| number.as_f64().map(|number| (number * 100.0).round() as i64);
+        let difference = &results["incrementalRevenuePerCustomer"]["value"];
+        let verdict = [&results["test"]["p"], &results["sequential"]["p"], difference];
+        assert_eq!(verdict.map(cents), [100, 100, -667].map(Some), "{results}");
     }
 }
 

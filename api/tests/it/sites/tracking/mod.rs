@@ -1,6 +1,7 @@
 //! The routes of Segment's and RudderStack's SDKs (docs/adr/0070). `ops/test-long tracking` runs the real SDKs against them.
 
 mod ignored;
+mod journeys;
 mod purchases;
 mod reach;
 mod sources;
