@@ -80,7 +80,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Counts an outcome without an order, and adds it to the history.
     fn record(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) -> Result<Responded, Refusal> {
         let now = self.now();
-        let repeat = is_repeat(profile, respond) || self.is_repeated_view(profile, respond);
+        let repeat = is_repeat(profile, respond) || self.is_repeated_by_page(profile, respond);
         let mut answer = Responded { repeat, ..Responded::default() };
 
         // A page can repeat an outcome at will, so experiments hear it once for each offer and day.
@@ -122,18 +122,25 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(answer)
     }
 
-    /// Returns true for a page's view that finds no proposition, after another such view of the offer on the same day.
-    fn is_repeated_view(&self, profile: &Profile, respond: &Respond) -> bool {
-        if !self.needs_proof(respond) || respond.outcome != IMPRESSION {
+    /// Returns true for a page's click without a token, or its view that finds no proposition, after another such
+    /// outcome of the offer on the same day. Keys cannot tell, because each id of a person has its own.
+    fn is_repeated_by_page(&self, profile: &Profile, respond: &Respond) -> bool {
+        if !self.needs_proof(respond) {
             return false;
         }
 
         let now = self.now();
         let facts = profile.offer_facts();
-        let is_earlier_view = |known: &OutcomeFact| {
-            known.outcome == IMPRESSION && known.proposition().is_none() && Day::of(known.shown.at()) == Day::of(now)
-        };
-        facts.outcomes_of(respond.offer).any(is_earlier_view)
+        let is_alike =
+            |known: &&OutcomeFact| known.outcome == respond.outcome && Day::of(known.shown.at()) == Day::of(now);
+        let mut earlier = facts.outcomes_of(respond.offer).filter(is_alike);
+
+        if respond.outcome != IMPRESSION {
+            let mut unnamed = earlier.filter(|known| !known.is_named).filter_map(|known| known.implied.as_ref());
+            return unnamed.any(|implied| implied.origin.source != Trust::Key);
+        }
+
+        earlier.any(|known| known.proposition().is_none())
             && facts.proposition_for(respond.fact(self.trust, now)).is_none()
     }
 
