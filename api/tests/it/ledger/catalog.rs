@@ -14,35 +14,37 @@ pub const METRICS: [&str; 5] = ["views", "clicks", "orders", "spent", "donated"]
 pub enum Edit {
     RenameOffer(Offer),
     RenameCaps(Offer),
-    MakeCapsWeekly(Offer),
+    RaiseCaps(Offer),
     RaiseBudget(Offer),
     PauseMetric(&'static str),
     MakeMetricWeekly(&'static str),
     PauseOffer(Offer),
-    RemoveCaps(Offer),
+    /// Turns a sum into a maximum.
+    TakeMaximum(&'static str),
 }
 
 impl Edit {
     /// Returns true if the edit would change decisions, so that its inverse must follow at once.
     pub fn is_brief(self) -> bool {
-        matches!(self, Edit::PauseOffer(_) | Edit::RemoveCaps(_))
+        matches!(self, Edit::PauseOffer(_))
     }
 
     /// Returns true if the edit may be refused because it needs an unknown past.
     pub fn may_need_restart(self) -> bool {
-        matches!(self, Edit::MakeCapsWeekly(_) | Edit::MakeMetricWeekly(_))
+        matches!(self, Edit::MakeMetricWeekly(_))
     }
 
     /// Returns the path of the edited entity.
     pub fn path(self) -> String {
         match self {
-            Edit::PauseMetric(name) | Edit::MakeMetricWeekly(name) => format!("/api/v1/behavioral-metrics/{name}"),
+            Edit::PauseMetric(name) | Edit::MakeMetricWeekly(name) | Edit::TakeMaximum(name) => {
+                format!("/api/v1/behavioral-metrics/{name}")
+            }
             Edit::RenameOffer(id)
             | Edit::RenameCaps(id)
-            | Edit::MakeCapsWeekly(id)
+            | Edit::RaiseCaps(id)
             | Edit::RaiseBudget(id)
-            | Edit::PauseOffer(id)
-            | Edit::RemoveCaps(id) => format!("/api/v1/offers/{id}"),
+            | Edit::PauseOffer(id) => format!("/api/v1/offers/{id}"),
         }
     }
 
@@ -51,7 +53,8 @@ impl Edit {
         let mut edited = stored.clone();
         let field = match self {
             Edit::RenameOffer(_) => "name",
-            Edit::RenameCaps(_) | Edit::MakeCapsWeekly(_) | Edit::RemoveCaps(_) => "caps",
+            Edit::RenameCaps(_) | Edit::RaiseCaps(_) => "caps",
+            Edit::TakeMaximum(_) => "aggregation",
             Edit::RaiseBudget(_) => "budget",
             Edit::PauseMetric(_) | Edit::PauseOffer(_) => "status",
             Edit::MakeMetricWeekly(_) => "per",
@@ -62,10 +65,8 @@ impl Edit {
         match self {
             Edit::RenameOffer(_) => rename(value),
             Edit::RenameCaps(_) => value.as_array_mut().unwrap().iter_mut().for_each(|cap| rename(&mut cap["key"])),
-            Edit::MakeCapsWeekly(_) => {
-                value.as_array_mut().unwrap().iter_mut().for_each(|cap| cap["per"] = json!("week"))
-            }
-            Edit::RemoveCaps(_) => *value = json!([]),
+            Edit::RaiseCaps(_) => value.as_array_mut().unwrap().iter_mut().for_each(|cap| cap["limit"] = json!(2_000)),
+            Edit::TakeMaximum(_) => *value = json!("max"),
             Edit::RaiseBudget(_) => value["maxDailyBudget"] = json!(2_000_000),
             Edit::PauseMetric(_) | Edit::PauseOffer(_) => *value = json!("paused"),
             Edit::MakeMetricWeekly(_) => *value = json!("week"),

@@ -79,7 +79,7 @@ pub enum Feature {
     Edits,
     /// A page with a customer token asks for a decision, and reports outcomes with its event token.
     Pages,
-    /// Such a page sends views, clicks, events and one order with Segment's SDK.
+    /// Such a page sends views, clicks, events and orders with Segment's SDK.
     PageTracking,
 }
 
@@ -259,10 +259,6 @@ impl Generator<'_> {
         if self.rarely_draws(Chains) { OLD } else { *self.choices.pick(&[ANN, LEAD]) }
     }
 
-    fn has_order_of_page(&self) -> bool {
-        self.steps.iter().any(|step| step.route == Route::PageTracking && matches!(step.entry.fact, Fact::Order { .. }))
-    }
-
     /// Inserts a step at a random place. Late places are more likely, because more has happened by then.
     fn scatter(&mut self, customer: Customer, route: Route, fact: Fact) {
         let places = self.steps.len() + 1;
@@ -316,10 +312,10 @@ impl Generator<'_> {
         let edits = [
             Edit::RenameOffer(offer),
             Edit::RenameCaps(offer),
-            Edit::MakeCapsWeekly(offer),
+            Edit::RaiseCaps(offer),
             Edit::RaiseBudget(offer),
             Edit::PauseOffer(offer),
-            Edit::RemoveCaps(offer),
+            Edit::TakeMaximum(*self.choices.pick(&["spent", "donated"])),
             Edit::PauseMetric(metric),
             Edit::MakeMetricWeekly(metric),
         ];
@@ -411,10 +407,15 @@ impl Generator<'_> {
             let amount = self.amount(50);
             self.report(customer, Some(report), Fact::Order { order, amount, claim: None });
         }
-        if !self.has_order_of_page() && self.rarely_draws(PageTracking) {
+        if self.rarely_draws(PageTracking) {
             let amount = self.amount(50);
             let order = if self.choices.flag() { order } else { self.key() };
-            self.send(customer, Route::PageTracking, None, Fact::Order { order, amount, claim: None });
+            self.send(
+                customer,
+                Route::PageTracking,
+                needs.filter(|_| customer == CEM),
+                Fact::Order { order, amount, claim: None },
+            );
         }
         if customer == ANN && self.draws(ImportedOrders) {
             self.send(ANN, Route::History, None, without_decision);

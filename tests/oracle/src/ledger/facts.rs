@@ -61,6 +61,8 @@ pub enum Fact {
     Erasure,
     /// What an erasure has left behind. Nobody reports this.
     Erased(Trace),
+    /// A redemption was repeated after its erasure. It takes no second unit, but shows that the order used the code.
+    RepeatedRedemption { order: Key, offer: Offer },
     /// The catalog was edited in a way that changes no number.
     Edit,
 }
@@ -74,6 +76,8 @@ pub enum Trace {
     Order(Key),
     /// An order's use of an offer's code.
     Redemption(Key, Offer),
+    /// Such a use that was undone.
+    CodeRefund(Key, Offer),
 }
 
 impl Fact {
@@ -114,6 +118,12 @@ pub enum Claim {
 }
 
 impl Entry {
+    /// Returns true if `other` is a retry. A page's clicks of one offer under one id are one message for the day.
+    pub fn is_same_message(&self, other: Entry) -> bool {
+        let is_daily = self.source == Source::Page && matches!(self.fact, Fact::Outcome { action: Action::Click, .. });
+        *self == Entry { key: if is_daily { self.key } else { other.key }, ..other }
+    }
+
     /// Returns true if two entries of one person report the same fact. The reports of one order stay apart, because each can add to it.
     pub(super) fn is_same_fact(&self, other: &Entry) -> bool {
         match (self.fact, other.fact) {

@@ -26,13 +26,18 @@ pub struct Ledger {
     entries: Vec<Entry>,
     /// The entries of each erased person. Only reports and budgets still count them.
     erased: Vec<Vec<Entry>>,
+    /// The messages of pages beyond their daily limits. A retry of one counts nothing either.
+    uncounted: Vec<Entry>,
 }
 
 impl Ledger {
     /// Appends an entry, unless a checkout would decline it: a profile redeems once for an order, and a code's refund never waits.
     pub fn record(&mut self, entry: Entry) {
-        if self.is_void(entry) || Person::new(self.entries_of(entry.customer)).exceeds_daily_limit(entry) {
+        if self.is_void(entry) {
             return;
+        }
+        if Person::new(self.entries_of(entry.customer)).exceeds_daily_limit(entry) {
+            return self.uncounted.push(entry);
         }
 
         let redeemers = |order, offer| -> Vec<Customer> {
@@ -44,6 +49,11 @@ impl Ledger {
             Fact::Erasure => return self.erase(entry),
             Fact::OptIn { offer } => return self.opt_in(entry.customer, offer),
             Fact::Redemption { order, offer } if !redeemers(order, offer).is_empty() => Vec::new(),
+            Fact::Redemption { order, offer }
+                if self.has(entry.customer, Fact::Erased(Trace::Redemption(order, offer))) =>
+            {
+                return self.entries.push(Entry { fact: Fact::RepeatedRedemption { order, offer }, ..entry });
+            }
             // The refund is noted under each id that has redeemed, so that a later merge does not extend it.
             Fact::CodeRefund { order, offer } => redeemers(order, offer),
             _ => vec![entry.customer],
@@ -94,7 +104,7 @@ impl Ledger {
     }
 
     /// Follows an id's merges to their end.
-    fn resolve(&self, customer: Customer) -> Customer {
+    pub fn resolve(&self, customer: Customer) -> Customer {
         let merge = self.entries.iter().find(|entry| entry.fact == Fact::Merge { from: customer });
         merge.map_or(customer, |merge| self.resolve(merge.customer))
     }

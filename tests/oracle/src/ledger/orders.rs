@@ -82,16 +82,20 @@ impl Person {
         }
 
         let redeemed = self.facts().filter_map(|fact| match fact {
-            Fact::Redemption { order, offer } if order == id && source == Source::Live => Some(offer),
+            Fact::Redemption { order, offer } | Fact::RepeatedRedemption { order, offer }
+                if order == id && source == Source::Live =>
+            {
+                Some(offer)
+            }
             _ => None,
         });
         // A page may have told of the order before the server did. A later contact has not led to it.
         let first = reports.iter().find(|report| report.source != Source::Imported).map_or(time, |report| report.time);
-        let claims = redeemed.chain(self.claimed_offers(time, reports.iter())).map(|offer| {
+        let claims = redeemed.chain(self.claimed_offers(first, reports.iter())).map(|offer| {
             let proposition = self.proposition(named_decision(offer, reports));
             (offer, self.attribute(offer, Outcome { time: first, source, proposition }))
         });
-        let reported = self.claimed_offers(time, reports.iter().filter(|report| report.source == Source::Live));
+        let reported = self.claimed_offers(first, reports.iter().filter(|report| report.source == Source::Live));
         Some(Order { time, net, refunds, claims: claims.collect(), reported })
     }
 

@@ -26,7 +26,7 @@ impl Ledger {
         numbers
     }
 
-    /// Returns true if an opt-out or an erasure keeps the whole entry from counting.
+    /// Returns true if an opt-out, an erasure or an uncounted first attempt keeps the whole entry from counting.
     pub fn is_void(&self, entry: Entry) -> bool {
         let has = |fact| self.has(entry.customer, fact);
         let is_barred = match entry.source {
@@ -37,14 +37,15 @@ impl Ledger {
 
         // An id that was merged after the erasure may have brought its own report of the order.
         let is_erased = |trace| has(Fact::Erased(trace)) && !self.traces(entry.customer).contains(&trace);
-        let is_retry = self.erased.iter().flatten().any(|earlier| *earlier == entry);
+        let is_retry =
+            self.erased.iter().flatten().chain(&self.uncounted).any(|earlier| earlier.is_same_message(entry));
 
         is_barred
             || match entry.fact {
                 Fact::Proposition { offer, .. } => self.is_opted_out(entry.customer, offer),
                 Fact::Outcome { .. } | Fact::Donation { .. } => is_retry || self.names_erased_decision(entry),
                 Fact::Order { order, .. } | Fact::Refund { order, .. } => is_retry || is_erased(Trace::Order(order)),
-                Fact::Redemption { order, offer } => is_erased(Trace::Redemption(order, offer)),
+                Fact::Redemption { order, offer } => has(Fact::Erased(Trace::CodeRefund(order, offer))),
                 _ => false,
             }
     }
@@ -99,17 +100,18 @@ impl Ledger {
         }
     }
 
-    /// Returns a person's orders and redemptions.
+    /// Returns a person's orders, redemptions and refunds of codes.
     fn traces(&self, customer: Customer) -> Vec<Trace> {
         let traces = self.entries_of(customer).filter_map(|entry| match entry.fact {
             Fact::Order { order, .. } => Some(Trace::Order(order)),
             Fact::Redemption { order, offer } => Some(Trace::Redemption(order, offer)),
+            Fact::CodeRefund { order, offer } => Some(Trace::CodeRefund(order, offer)),
             _ => None,
         });
         traces.collect()
     }
 
-    fn has(&self, customer: Customer, fact: Fact) -> bool {
+    pub(super) fn has(&self, customer: Customer, fact: Fact) -> bool {
         self.entries_of(customer).any(|entry| entry.fact == fact)
     }
 }
