@@ -148,10 +148,9 @@ impl<L: StateReader> Draft<'_, L> {
 
 impl InteractionHistory {
     /// Returns a history with only these orders, and the counts that follow from them. Experiments are left out.
-    pub(super) fn of_orders(mut orders: Vec<OrderFacts>, now: Timestamp) -> Self {
+    pub(super) fn of_orders(orders: &[OrderFacts], now: Timestamp) -> Self {
         let mut history = InteractionHistory::default();
-        for order in &mut orders {
-            order.experiments.clear();
+        for order in orders {
             history.update_counters(&[], &contribution(order), now);
 
             for unit in order.units.iter().filter(|unit| unit.state == UnitState::Taken) {
@@ -163,7 +162,7 @@ impl InteractionHistory {
             }
         }
 
-        history.orders.put(&orders);
+        history.orders.put(orders);
         history
     }
 

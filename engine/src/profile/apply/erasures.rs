@@ -94,8 +94,8 @@ impl<L: StateReader> Draft<'_, L> {
         };
 
         // A device's records from before its last sign-in belong to the person who signed in.
-        let sign_in = profile.and_then(Profile::away).filter(|_| id.customer.is_visitor());
-        let own = since(&id.customer, sign_in.map_or(Timestamp(0), |away| away.merged_before));
+        let sign_in = profile.and_then(Profile::merges).filter(|_| id.customer.is_visitor());
+        let own = since(&id.customer, sign_in.map_or(Timestamp(0), Merges::merged_before));
         let aliases = profile.into_iter().flat_map(Profile::aliases).map(|alias| since(alias, Timestamp(0)));
         let current: BTreeMap<u64, LoggedId> = aliases.chain([own]).collect();
 
@@ -116,10 +116,10 @@ impl<L: StateReader> Draft<'_, L> {
         self.log_erased_id(&id.tenant, LoggedId { hash, after: link.merged_before, through });
     }
 
-    /// Like [`Draft::log_erased_link`], for a link that a later merge has replaced.
+    /// Like [`Draft::log_erased_link`], for a link of which only the time is left.
     pub(crate) fn log_erased_earlier_link(&mut self, id: &ProfileId, profile: &Profile, merge: MergeId) {
-        let mut links = profile.away().into_iter().flat_map(|away| &away.earlier);
-        let Some((_, span)) = links.find(|(earlier, _)| *earlier == merge) else { return };
+        let mut links = profile.merges().into_iter().flat_map(Merges::ended_links);
+        let Some(span) = links.find(|link| link.merge == merge).map(|link| link.span) else { return };
 
         let hash = self.reader().share().key.digest(&id.tenant, &id.customer.0);
         self.log_erased_id(&id.tenant, LoggedId { hash, after: span.from, through: span.until });
@@ -135,7 +135,7 @@ impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn erase(&mut self, id: ProfileId) {
         let profile = self.open_profile(&id);
         let orders = profile.interactions.as_ref().map(|history| history.orders_after_erasure()).unwrap_or_default();
-        let suppression = Profile::suppression(profile.own_opt_outs(), &orders);
+        let suppression = profile.to_suppression(&orders);
         if let Some(mut interactions) = profile.interactions {
             interactions.give_back(self, |_| true);
         }

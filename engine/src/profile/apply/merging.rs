@@ -237,8 +237,8 @@ impl<L: StateReader> Draft<'_, L> {
         let from = from.clone();
         let at = self.now();
         let trust = self.trust;
+        merges.replace_away(None, at);
         merges.change(|known| {
-            known.away = None;
             known.arrivals.push(Arrival {
                 merge: merge.merge,
                 from,
@@ -274,16 +274,15 @@ impl<L: StateReader> Draft<'_, L> {
                 None => self.give_back(unit.account),
             }
         }
-        let merged_before = interactions.merges.away().map_or(Timestamp(0), |away| away.merged_before);
+        let merged_before = interactions.merges.merged_before();
         let away = Away {
             merge: merge.merge,
             into: into.clone(),
             at: self.now(),
             merged_before,
-            earlier: interactions.merges.away().map(|away| away.ended_links(self.now())).unwrap_or_default(),
             leaving: Leaving::Sealed(held),
         };
-        interactions.merges.change(|known| known.away = Some(away));
+        interactions.merges.replace_away(Some(away), self.now());
         let no_names = Symbols::default();
         let symbols = self.reader().symbols(&merge.tenant).map_or(&no_names, AsRef::as_ref);
         if encoded_len(&ProfileTransfer::of(profile, symbols)) > PROFILE_TRANSFER_BYTES {
@@ -362,7 +361,10 @@ impl<L: StateReader> Draft<'_, L> {
         let away = merges.away().map(|away| Away { merged_before: now, leaving, ..away.clone() });
 
         *profile = Profile { visitor: profile.visitor.take().filter(|_| is_device), ..Profile::default() };
-        profile.interactions.get_or_insert_default().merges.change(|known| known.away = away);
+        profile.interactions.get_or_insert_default().merges.change(|known| {
+            known.away = away;
+            known.ended_links = merges.ended_links().to_vec();
+        });
     }
 
     /// Removes a link to a person who is being erased. The id keeps its own opt-outs, and its data from after the link.
@@ -375,7 +377,7 @@ impl<L: StateReader> Draft<'_, L> {
         match profile.check_active(self.now()) {
             Ok(()) => profile.interactions.get_or_insert_default().merges.change(|known| known.away = None),
             Err(Refusal::Moving) => {}
-            Err(_) => *profile = Profile::suppression(profile.own_opt_outs(), orders),
+            Err(_) => *profile = profile.to_suppression(orders),
         }
     }
 

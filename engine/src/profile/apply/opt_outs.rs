@@ -95,6 +95,10 @@ impl ShardState {
         }
 
         let mut suppression = Profile::suppression(&opt_outs, &orders);
+        if let Some(entry) = self.entry_by_digest(number, digest) {
+            suppression.keep_links_of(&entry.profile);
+        }
+
         suppression.make_room();
         suppression.tidy();
         self.put_entry(number, digest, &hashed_id(digest), suppression);

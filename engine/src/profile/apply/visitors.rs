@@ -1,7 +1,7 @@
 //! Visitors: profiles that expire when idle, and are evicted when their table is full (docs/adr/0055).
 //!
 //! A profile becomes a visitor's when it is created under a `visitor:` id, or by an anonymous call. When a visitor is
-//! dropped, only the opt-outs and the orders that servers have reported remain.
+//! dropped, only the opt-outs, the times of its links, and servers' orders with their experiments remain.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::profile::command::trust::{Caller, Evictions};
 use crate::profile::command::{ShardOp, TakeAccount};
 use crate::profile::ledger::facts::{Candidate, OrderFacts, Source};
 use crate::profile::ledger::offer_facts::Evidence;
-use crate::profile::state::merges::unlink;
+use crate::profile::state::merges::{EndedLink, unlink};
 use crate::profile::state::suppression::Heirs;
 use crate::profile::state::{InteractionHistory, Profile, Visitor};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
@@ -78,18 +78,29 @@ impl Profile {
 }
 
 impl InteractionHistory {
-    /// Returns the history that a dropped visitor keeps, and the expiry of its last order; `None` without a server's order.
+    /// Returns the history that a dropped visitor keeps, and its expiry; `None` without a server's order or a link.
     fn after_drop(&self, now: Timestamp) -> Option<(InteractionHistory, Timestamp)> {
         let is_of_server = |order: &OrderFacts| {
             order.facts.iter().any(|fact| fact.source == Source::Server)
                 || order.candidates.iter().any(Candidate::is_redemption)
         };
-        let orders: Vec<_> = self.orders.iter().filter(is_of_server).collect();
+
+        // A refund changes its order's experiments. A page's order in them stays too, or its repeat would count again.
+        let keeps_experiments = self.orders.iter().any(|order| is_of_server(&order) && !order.experiments.is_empty());
+        let stays = |order: &OrderFacts| is_of_server(order) || keeps_experiments && !order.experiments.is_empty();
+        let orders: Vec<_> = self.orders.iter().filter(stays).collect();
+
+        let links = self.merges.all_ended_links(now);
         let erased: Vec<_> =
             self.merges.erased_orders().iter().copied().filter(|order| order.heirs != Heirs::NoDevices).collect();
-        let until = orders.iter().map(|order| order.until).chain(erased.iter().map(|order| order.until)).max()?;
+        let expiries = orders.iter().map(|order| order.until).chain(erased.iter().map(|order| order.until));
+        let until = expiries.chain(links.iter().map(EndedLink::expiry)).max()?;
 
-        let mut kept = InteractionHistory::of_orders(orders, now);
+        let mut kept = InteractionHistory::of_orders(&orders, now);
+        if keeps_experiments {
+            kept.experiments.clone_from(&self.experiments);
+        }
+        kept.merges.change(|known| known.ended_links = links);
         kept.opt_outs.clone_from(&self.opt_outs);
         kept.add_erased_orders(&erased);
         kept.merges.change(|known| known.is_dropped = true);
@@ -195,9 +206,13 @@ impl<L: StateReader> Draft<'_, L> {
         if keeps_keys {
             self.close_counted_days(&id, &history);
         }
-        self.tally(&id.tenant, history.experiments.participations().iter().cloned().map(TallyUpdate::Departure));
 
-        if let Some((kept, until)) = history.after_drop(now) {
+        let kept = history.after_drop(now);
+        if kept.as_ref().is_none_or(|(kept, _)| kept.experiments.participations().is_empty()) {
+            self.tally(&id.tenant, history.experiments.participations().iter().cloned().map(TallyUpdate::Departure));
+        }
+
+        if let Some((kept, until)) = kept {
             let visitor = profile.visitor.map(|visitor| Box::new(Visitor { until, ..*visitor }));
             return self
                 .store_profile(id, Profile { visitor, interactions: Some(Box::new(kept)), ..Profile::default() });

@@ -24,11 +24,13 @@ pub struct Merges(Option<Box<Known>>);
 pub(crate) struct Known {
     pub(crate) away: Option<Away>,
     pub(crate) arrivals: Vec<Arrival>,
+    /// The id's links before `away`, oldest first.
+    pub(crate) ended_links: Vec<EndedLink>,
     /// The ids under which the decision log has this customer's earlier records.
     pub(crate) former_ids: Vec<LoggedId>,
     /// True if the profile is a [suppression](super::suppression).
     pub(crate) is_erased: bool,
-    /// True if the profile is that of a dropped visitor, and stays only for its orders.
+    /// True if the profile is that of a dropped visitor, and stays only for its orders and ended links.
     pub(crate) is_dropped: bool,
     /// The orders that the person had before an erasure, sorted by hash.
     pub(crate) erased_orders: Vec<ErasedOrder>,
@@ -66,20 +68,19 @@ pub struct Away {
     pub merged_before: Timestamp,
     /// The progress of the merge at the source.
     pub leaving: Leaving,
-    /// The id's earlier links and their times, oldest first. The erasure of an earlier user needs them.
-    pub earlier: Vec<(MergeId, Span)>,
 }
 
-impl Away {
-    /// Returns the latest links that have ended in the last 30 days, including this one.
-    pub(crate) fn ended_links(&self, now: Timestamp) -> Vec<(MergeId, Span)> {
-        let mut links = self.earlier.clone();
-        if let Leaving::Unlinked { at, .. } = self.leaving {
-            links.push((self.merge, Span { from: self.merged_before, until: at }));
-        }
+/// The time in which an id led to an earlier user. That user's erasure needs it, so it outlasts the id's other data.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct EndedLink {
+    pub(crate) merge: MergeId,
+    pub(crate) span: Span,
+}
 
-        links.retain(|(_, span)| now.since_ms(span.until) < MERGED_MS);
-        links.split_off(links.len().saturating_sub(MERGED_IDS_MAX))
+impl EndedLink {
+    /// Returns the time at which the link would have expired, and its target forgets it.
+    pub(crate) fn expiry(&self) -> Timestamp {
+        self.span.from.plus_ms(MERGED_MS)
     }
 }
 
@@ -173,6 +174,36 @@ impl Merges {
         self.0.as_ref()?.away.as_ref()
     }
 
+    pub(crate) fn ended_links(&self) -> &[EndedLink] {
+        self.0.as_ref().map_or(&[], |known| &known.ended_links)
+    }
+
+    /// Returns the unexpired links that have ended, including that of [`Merges::away`].
+    pub(crate) fn all_ended_links(&self, now: Timestamp) -> Vec<EndedLink> {
+        let mut links = self.ended_links().to_vec();
+        if let Some(&Away { merge, merged_before, leaving: Leaving::Unlinked { at, .. }, .. }) = self.away() {
+            links.push(EndedLink { merge, span: Span { from: merged_before, until: at } });
+        }
+
+        links.retain(|link| now < link.expiry());
+        links.split_off(links.len().saturating_sub(MERGED_IDS_MAX))
+    }
+
+    /// Replaces the record of the id's last merge, and keeps the time of its link.
+    pub(crate) fn replace_away(&mut self, away: Option<Away>, now: Timestamp) {
+        let links = self.all_ended_links(now);
+        self.change(|known| {
+            known.away = away;
+            known.ended_links = links;
+        });
+    }
+
+    /// Returns the last known time at which this id's profile left for a target; 0 if there is none.
+    pub(crate) fn merged_before(&self) -> Timestamp {
+        let earlier = self.ended_links().last().map(|link| link.span.from);
+        self.away().map(|away| away.merged_before).or(earlier).unwrap_or(Timestamp(0))
+    }
+
     /// Returns the profile's aliases, and the other ids that were merged into it in the last 30 days or are being merged.
     pub fn arrivals(&self) -> &[Arrival] {
         self.0.as_ref().map_or(&[], |known| &known.arrivals)
@@ -245,6 +276,7 @@ impl Merges {
         known.away.take_if(|away| away.leaving.until().is_some_and(|until| until <= now));
         known.arrivals.retain(|arrival| arrival.expiry().is_none_or(|expiry| now < expiry));
         known.former_ids.retain(|id| now < id.through.plus_ms(MERGED_MS));
+        known.ended_links.retain(|link| now < link.expiry());
         known.erased_orders.retain(|order| now < order.until);
         self.tidy();
     }
@@ -254,14 +286,14 @@ impl Merges {
         let gone = self.away().and_then(|away| away.leaving.until()).filter(|until| *until < Timestamp::FOREVER);
         let former = self.former_ids().iter().map(|id| id.through.plus_ms(MERGED_MS));
         let orders = self.erased_orders().iter().map(|order| order.until);
-        self.arrivals().iter().filter_map(Arrival::expiry).chain(former).chain(orders).chain(gone).min()
+        let links = self.ended_links().iter().map(EndedLink::expiry).chain(gone);
+        self.arrivals().iter().filter_map(Arrival::expiry).chain(former).chain(orders).chain(links).min()
     }
 
     /// Returns an upper bound on the decoded size of the merge records, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let away = self.away().map_or(0, |away| {
             away.into.0.len()
-                + size_of_val(away.earlier.as_slice())
                 + match &away.leaving {
                     Leaving::Sealed(held) => size_of_val(held.as_slice()),
                     Leaving::Gone(_, opt_outs) => size_of_val(opt_outs.as_slice()),
@@ -270,7 +302,7 @@ impl Merges {
         });
         let arrivals = self.arrivals().iter().map(|arrival| size_of::<Arrival>() + arrival.from.0.len());
         let hashes = size_of_val(self.former_ids()) + size_of_val(self.erased_orders());
-        size_of::<Known>() + away + arrivals.sum::<usize>() + hashes
+        size_of::<Known>() + away + arrivals.sum::<usize>() + hashes + size_of_val(self.ended_links())
     }
 
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut Known)) {
@@ -289,7 +321,7 @@ impl Profile {
         self.interactions.as_ref().map(|interactions| &interactions.merges)
     }
 
-    /// Returns true if the profile is that of a dropped visitor, and stays only for its orders.
+    /// Returns true if the profile is that of a dropped visitor, and stays only for its orders and ended links.
     pub(crate) fn is_dropped(&self) -> bool {
         self.merges().and_then(|merges| merges.0.as_ref()).is_some_and(|known| known.is_dropped)
     }

@@ -107,6 +107,22 @@ impl Profile {
         Profile { interactions: Some(Box::new(history)), ..Profile::default() }
     }
 
+    /// Returns the suppression that replaces this profile. It keeps the times of the id's links to earlier users.
+    pub(crate) fn to_suppression(&self, orders: &[ErasedOrder]) -> Profile {
+        let mut suppression = Profile::suppression(self.own_opt_outs(), orders);
+        suppression.keep_links_of(self);
+        suppression
+    }
+
+    /// Copies the ended links of the `replaced` profile into this suppression.
+    pub(crate) fn keep_links_of(&mut self, replaced: &Profile) {
+        let Some(links) = replaced.merges().map(Merges::ended_links).filter(|links| !links.is_empty()) else { return };
+        self.interactions.get_or_insert_default().merges.change(|known| {
+            known.ended_links = links.to_vec();
+            known.is_erased = true;
+        });
+    }
+
     pub(crate) fn is_suppression(&self) -> bool {
         self.merges().is_some_and(Merges::is_erased)
     }
@@ -117,7 +133,7 @@ impl Profile {
 
     /// Makes a suppression an ordinary profile once it has other data, or nothing left to keep.
     pub(super) fn tidy_suppression(&mut self) {
-        if self.is_suppression() && *self != Profile::suppression(self.opt_outs(), self.erased_orders()) {
+        if self.is_suppression() && *self != self.to_suppression(self.erased_orders()) {
             self.interactions.get_or_insert_default().merges.change(|known| known.is_erased = false);
         }
     }

@@ -425,3 +425,39 @@ fn sign_ins_leave_room_for_merging_two_customers() {
     assert_eq!(merge_within(&mut state, START, 3, "visitor:new", "ann"), refused);
     assert_eq!(merge_within(&mut state, START, 4, "ben", "ann"), Ok(()));
 }
+
+#[test]
+fn a_device_knows_an_earlier_users_link_after_an_eviction_an_aborted_merge_and_erasures() {
+    use crate::profile::apply::draft::Draft;
+    use crate::profile::records::RecordBody;
+
+    const DEVICE: &str = "visitor:tablet";
+    let end = START.plus_ms(HOUR_MS);
+    let now = START.plus_ms(DAY_MS);
+    for case in ["evicted", "aborted", "user erased", "device erased"] {
+        let mut state = ShardState::new();
+        merge_within(&mut state, START, 1, DEVICE, "ann").unwrap();
+        run(&mut state, end, step(DEVICE, MergeId(1), MergeStep::Unlink));
+        if case == "aborted" {
+            run(&mut state, now, step(DEVICE, MergeId(2), seal("ben")));
+        } else {
+            merge_within(&mut state, now, 2, DEVICE, "ben").unwrap();
+        }
+
+        let ProfileId { tenant, customer } = id(DEVICE);
+        let forget = Merge { tenant, customer, merge: MergeId(2), step: MergeStep::Forget };
+        let mut draft = Draft::new(&state, now);
+        match case {
+            "evicted" => draft.drop_visitor(id(DEVICE), true),
+            "aborted" => draft.merge(&Merge { step: MergeStep::Reopen, ..forget.clone() }).unwrap(),
+            "user erased" => draft.merge(&forget).unwrap(),
+            _ => draft.erase(id(DEVICE)),
+        }
+        draft.finish().commit(&mut state, &mut Vec::new());
+
+        let mut draft = Draft::new(&state, now);
+        draft.merge(&Merge { merge: MergeId(1), ..forget }).unwrap();
+        let erased = draft.writes.records.first().map(|record| &record.body);
+        assert!(matches!(erased, Some(RecordBody::Erasure(id)) if (id.after, id.through) == (START, end)), "{case}");
+    }
+}
