@@ -60,7 +60,7 @@ impl<L: StateReader> Draft<'_, L> {
         let at = record.counts_at(self.now());
         let mut has_removed = false;
         if let Some(export) = record.export {
-            if profile.receipts_mut().exports().iter().any(|(later, from)| export.precedes(*later) && *from <= at) {
+            if export.is_replaced(at, profile.receipts_mut().exports()) {
                 return Ok(false);
             }
             has_removed = self.replace_exports(profile, export, at, stale);
@@ -163,8 +163,8 @@ impl<L: StateReader> Draft<'_, L> {
             return false;
         }
 
-        let is_replaced =
-            |effects: &Effects| effects.at >= from && effects.export.is_some_and(|own| own.precedes(export));
+        let exports = profile.receipts_mut().exports().to_vec();
+        let is_replaced = |effects: &Effects| effects.export.is_some_and(|own| own.is_replaced(effects.at, &exports));
         let mut replaced = Vec::new();
         profile.receipts_mut().retain(|digest, receipt| {
             let goes = receipt.effects.as_ref().is_some_and(is_replaced);

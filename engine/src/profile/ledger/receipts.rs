@@ -11,11 +11,13 @@ use crate::profile::state::metrics::Feed;
 use crate::profile::state::{Exposure, OutcomeRecord};
 use crate::time::Timestamp;
 
-/// One reading of a profile by an export of another tenant.
+/// The records of one kind in one reading of a profile by an export of another tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Export {
     /// A hash of that tenant and of the customer's id there.
     pub source: u32,
+    /// A hash of the outcome or event type, and of whether the records are refunds. A file may have only some kinds.
+    pub kind: u32,
     /// The time of the reading.
     pub at: Timestamp,
 }
@@ -75,9 +77,14 @@ struct Table {
 }
 
 impl Export {
-    /// Returns true if `later` is a later reading of the same profile.
-    pub(crate) fn precedes(self, later: Export) -> bool {
-        self.source == later.source && self.at < later.at
+    /// Returns true if one of the imported `exports` replaces this export's records of the time `at`.
+    pub(crate) fn is_replaced(self, at: Timestamp, exports: &[(Export, Timestamp)]) -> bool {
+        exports.iter().any(|(later, from)| self.precedes(*later) && *from <= at)
+    }
+
+    /// Returns true if `later` is a later reading of the same profile and kind.
+    fn precedes(self, later: Export) -> bool {
+        self.source == later.source && self.kind == later.kind && self.at < later.at
     }
 }
 
@@ -179,9 +186,18 @@ impl Receipts {
         }
 
         let exports = &mut self.table_mut().exports;
-        let has_earlier = exports.iter().any(|(known, _)| known.precedes(export));
-        exports.retain(|(known, from)| *known != export && (!known.precedes(export) || *from < at));
+        exports.retain(|(known, _)| *known != export);
         exports.push((export, at));
+
+        // All kinds of a reading begin at its oldest line, because a record can move to a later time.
+        let is_own = |known: &Export| (known.source, known.at) == (export.source, export.at);
+        let own: Vec<_> = exports.extract_if(.., |(known, _)| is_own(known)).collect();
+        let start = own.iter().map(|(_, from)| *from).fold(at, Ord::min);
+
+        let is_earlier = |known: &Export| own.iter().any(|(later, _)| known.precedes(*later));
+        let has_earlier = exports.iter().any(|(known, _)| is_earlier(known));
+        exports.retain(|(known, from)| !is_earlier(known) || *from < start);
+        exports.extend(own.iter().map(|(known, _)| (*known, start)));
         has_earlier
     }
 

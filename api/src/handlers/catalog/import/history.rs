@@ -321,7 +321,8 @@ impl<'a> Planner<'a> {
         };
 
         let source = xxh3_64(&codec::encode(&(exporter, &*line.customer_id.0))) as u32;
-        Some(Export { source, at: self.calendar.start_of(date) })
+        let kind = xxh3_64(&codec::encode(&(&line.outcome, &line.event_type, line.refund_id.is_some()))) as u32;
+        Some(Export { source, kind, at: self.calendar.start_of(date) })
     }
 
     /// Returns the line's time in the tenant's time zone, and its date if it has no time of day.
