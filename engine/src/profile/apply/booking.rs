@@ -85,9 +85,9 @@ impl<L: StateReader> Draft<'_, L> {
         let mut seen = BTreeMap::<CapKey, usize>::new();
         order.units.sort_dyn_by_key(|unit| (unit.state, unit.at));
 
-        let withheld: Vec<Unit> = order.units.iter().copied().filter(|unit| unit.is_withheld(order)).collect();
-        order.units.retain(|unit| !withheld.contains(unit));
-        surplus.extend(withheld.into_iter().filter(|unit| unit.state == UnitState::Taken));
+        let unclaimed: Vec<Unit> = order.units.iter().copied().filter(|unit| unit.is_unclaimed(order)).collect();
+        order.units.retain(|unit| !unclaimed.contains(unit));
+        surplus.extend(unclaimed.into_iter().filter(|unit| unit.state == UnitState::Taken));
 
         order.units.retain_mut(|unit| {
             let number = *seen.entry(unit.cap).and_modify(|count| *count += 1).or_insert(1);
@@ -224,12 +224,12 @@ impl InteractionHistory {
 }
 
 impl Unit {
-    /// Returns true if each claim that could need the unit is withheld. Global caps see only live claims.
-    fn is_withheld(&self, order: &OrderFacts) -> bool {
+    /// Returns true if each claim that could need the unit is withheld or waits. Global caps see only live claims.
+    fn is_unclaimed(&self, order: &OrderFacts) -> bool {
         let seen =
             order.reports().filter(|report| report.is_live() || matches!(self.account, TakeAccount::Profile { .. }));
         let mut claims = seen.filter_map(|report| report.claim).filter(|claim| claim.shown.offer == self.offer);
-        order.withheld.iter().any(|known| known.claim.shown.offer == self.offer)
+        order.withheld.iter().chain(&order.candidates).any(|known| known.claim.shown.offer == self.offer)
             && claims.all(|claim| claim.is_withheld())
     }
 

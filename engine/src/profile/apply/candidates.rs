@@ -7,6 +7,7 @@ use std::num::NonZeroU64;
 
 use crate::catalog::outcomes::CONVERSION;
 use crate::keys::{Micros, OfferKey};
+use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::profile::apply::Responded;
 use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::Draft;
@@ -18,6 +19,7 @@ use crate::profile::records::{Origin, Uncounted};
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::{Exposure, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::tallies::experiments::{ExperimentId, Participation};
 use crate::time::Timestamp;
 
 impl<L: StateReader> Draft<'_, L> {
@@ -32,19 +34,27 @@ impl<L: StateReader> Draft<'_, L> {
     ) -> Vec<(Claim, Micros)> {
         let Some(at) = order.received_at else { return Vec::new() };
         let has_server = order.leading_report().is_some_and(|report| report.source == Source::Server);
-        let is_supported = |candidate: &mut Candidate| match candidate.claim.basis {
+        let has_live_support = |profile: &Profile, candidate: &Candidate| match candidate.claim.basis {
             Basis::Redemption(_) => has_server,
             Basis::Named | Basis::Mention => {
                 let is_seen = seen == Some(candidate.claim.shown.offer) && candidate.claim.origin.source == Trust::Key;
                 is_seen || profile.knows(candidate.outcome(0, at), candidate.claim.origin.source)
             }
         };
+        order.provisional.retain(|candidate| !has_live_support(profile, candidate));
 
+        let is_supported = |candidate: &mut Candidate| {
+            has_live_support(profile, candidate)
+                || !candidate.is_redemption() && profile.has_imported_support(candidate, at)
+        };
         let supported: Vec<Candidate> = order.candidates.extract_if(.., is_supported).collect();
         let accept = |mut candidate: Candidate| {
             let known = order.strengthen_claim(&candidate.claim);
-            if known.map_or_else(|| profile.was_withheld(candidate.claim.shown.offer, at), |known| known.is_withheld())
-            {
+            if !has_live_support(profile, &candidate) {
+                order.note_provisional(profile, &candidate, known);
+            }
+
+            if known.map_or_else(|| candidate.was_withheld(profile, at), |known| known.is_withheld()) {
                 candidate.claim.uncounted = Some(Uncounted::Holdout);
             }
             if known.is_none() && candidate.claim.is_withheld() {
@@ -64,16 +74,19 @@ impl<L: StateReader> Draft<'_, L> {
         order: &mut OrderFacts,
     ) -> Vec<(Claim, Micros)> {
         let Some(at) = order.received_at else { return Vec::new() };
-        let counted = order.live_claims().filter(|claim| !claim.is_withheld());
-        for offer in counted.map(|claim| claim.shown.offer).collect::<BTreeSet<_>>() {
-            if profile.was_withheld(offer, at) {
-                self.withhold(id, profile, order, offer);
-            }
+        let is_withheld =
+            |report: &Fact, offer| profile.was_withheld(offer, report.message.is_under_global_holdout, at);
+        let claims =
+            order.reports().filter(|report| report.is_live()).filter_map(|report| Some((report, report.claim?)));
+        let wrong = claims.filter(|(report, claim)| !claim.is_withheld() && is_withheld(report, claim.shown.offer));
+        for offer in wrong.map(|(_, claim)| claim.shown.offer).collect::<BTreeSet<_>>() {
+            self.withhold(id, profile, order, offer);
         }
 
         let has_met = |candidate: &mut Candidate| {
-            !profile.was_withheld(candidate.claim.shown.offer, at)
-                && profile.knows(candidate.outcome(0, at), candidate.claim.origin.source)
+            !candidate.was_withheld(profile, at)
+                && (profile.knows(candidate.outcome(0, at), candidate.claim.origin.source)
+                    || profile.has_imported_support(candidate, at))
         };
         let met: Vec<Candidate> = order.withheld.extract_if(.., has_met).collect();
         let accept = |mut candidate: Candidate| {
@@ -173,14 +186,17 @@ impl<L: StateReader> Draft<'_, L> {
         profile: &mut Profile,
         offer: OfferKey,
         seen_at: Timestamp,
+        is_live: bool,
     ) {
         let history = profile.interactions.as_deref();
         let waiting: Vec<OrderFacts> = history.into_iter().flat_map(|of| of.orders.waiting_since(seen_at)).collect();
 
-        let awaits_offer = |order: &OrderFacts| order.candidates.iter().any(|known| known.claim.shown.offer == offer);
+        let awaits_offer = |order: &OrderFacts| {
+            order.candidates.iter().chain(&order.provisional).any(|known| known.claim.shown.offer == offer)
+        };
         for before in waiting.into_iter().filter(awaits_offer) {
             let mut after = before.clone();
-            let spend = self.accept_candidates(id, profile, &mut after, Some(offer));
+            let spend = self.accept_candidates(id, profile, &mut after, is_live.then_some(offer));
             if after != before {
                 let history = profile.interactions.get_or_insert_default();
                 let (records, _) = self.book(history, vec![Change { before: vec![before], after, spend }]);
@@ -188,9 +204,84 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
     }
+
+    /// Withdraws the provisional mentions whose imported impressions are gone. Returns their offers.
+    pub(super) fn withdraw_mentions(&mut self, id: &ProfileId, profile: &mut Profile) -> BTreeSet<OfferKey> {
+        let mut offers = BTreeSet::new();
+        let mut changes = Vec::new();
+        let waiting = Vec::from_iter(profile.interactions.get_or_insert_default().orders.waiting_since(Timestamp(0)));
+        for before in waiting {
+            let at = before.received_at.unwrap_or_default();
+            let mut after = before.clone();
+            let lost =
+                Vec::from_iter(after.provisional.extract_if(.., |known| !profile.has_imported_support(known, at)));
+            if lost.is_empty() {
+                continue;
+            }
+
+            for mention in lost {
+                offers.insert(mention.claim.shown.offer);
+                self.withdraw_mention(id, profile, &mut after, mention);
+            }
+            changes.push(Change { before: vec![before], after, spend: Vec::new() });
+        }
+
+        let (records, _) = self.book(profile.interactions.get_or_insert_default(), changes);
+        self.log_outcomes(id, records, Responded::default());
+
+        // Without the impression, a holdout may have withheld the offer.
+        offers.iter().for_each(|offer| self.confirm_mentions(id, profile, *offer, Timestamp(0), false));
+        self.follow_links(id, profile);
+        offers
+    }
+
+    /// Lets a mention wait again. A redemption of the same offer keeps the conversion, but implies no impression.
+    fn withdraw_mention(&mut self, id: &ProfileId, profile: &mut Profile, order: &mut OrderFacts, mention: Candidate) {
+        let is_same = |claim: &Claim| claim.subject() == mention.claim.subject();
+        let basis = order.live_claims().filter(is_same).map(|claim| claim.basis).min();
+        if basis == Some(Basis::Named) {
+            return;
+        }
+
+        let index = profile.offer_facts().outcomes().iter().position(|known| mention.is_outcome(known, order.hash));
+        let removed = index.map(|index| self.remove_outcome(id, profile, index));
+        if basis == Some(Basis::Mention) {
+            order.facts.retain(|fact| {
+                !fact.is_live() || fact.message.refund.is_some() || !fact.claim.as_ref().is_some_and(is_same)
+            });
+        } else if let Some(mut outcome) = removed {
+            outcome.implied = None;
+            let joined = self.add_outcome(id, profile, outcome, &mut Responded::default());
+            self.return_spare(joined.spare);
+        }
+        order.add_candidate(mention);
+    }
+}
+
+impl OrderFacts {
+    /// Keeps a mention that only imports support, unless the `known` claim that it repeats has better support.
+    fn note_provisional(&mut self, profile: &Profile, mention: &Candidate, known: Option<Claim>) {
+        let is_repeat = self.provisional.extract_if(.., |of| of.claim.subject() == mention.claim.subject()).count() > 0;
+        let mut outcomes = profile.offer_facts().outcomes().iter();
+        let is_only_redeemed = known.is_some_and(|known| matches!(known.basis, Basis::Redemption(_)))
+            && outcomes.any(|of| mention.is_outcome(of, self.hash) && of.implied.is_none() && !of.is_named);
+
+        if known.is_none() || is_repeat || is_only_redeemed {
+            self.provisional.push(mention.clone());
+        }
+    }
 }
 
 impl Candidate {
+    fn was_withheld(&self, profile: &Profile, at: Timestamp) -> bool {
+        profile.was_withheld(self.claim.shown.offer, self.message.is_under_global_holdout, at)
+    }
+
+    /// Returns true if `known` is this claim's outcome for the order with this hash.
+    fn is_outcome(&self, known: &OutcomeFact, order: u64) -> bool {
+        (known.shown.offer, known.outcome) == self.claim.subject() && known.order == NonZeroU64::new(order)
+    }
+
     /// Returns the claim as an outcome of the order with this hash. A hash of 0 stands for no order.
     fn outcome(&self, order: u64, at: Timestamp) -> OutcomeFact {
         let mut outcome = OutcomeFact::new(self.claim.shown.at(at), self.claim.outcome, None, self.until);
@@ -202,9 +293,13 @@ impl Candidate {
 
 impl Profile {
     /// Returns true if a holdout had withheld the offer by time `at`, and the customer had not met it by then.
-    pub(crate) fn was_withheld(&self, offer: OfferKey, at: Timestamp) -> bool {
-        let mut ghosts = self.interactions.iter().flat_map(|history| &history.ghosts);
-        let Some(&(_, since)) = ghosts.find(|(ghost, since)| ghost.offer == offer && *since <= at) else {
+    /// An offer that `is_under_global_holdout` needs no ghost, because that holdout withholds all such offers.
+    pub(crate) fn was_withheld(&self, offer: OfferKey, is_under_global_holdout: bool, at: Timestamp) -> bool {
+        let Some(history) = &self.interactions else { return false };
+        let ghosts = history.ghosts.iter().filter(|(ghost, _)| ghost.offer == offer).map(|(_, since)| *since);
+        let part = history.experiments.participation(ExperimentId::of(GLOBAL_HOLDOUT), at);
+        let held_out = part.filter(|part| is_under_global_holdout && part.control && !part.moved);
+        let Some(since) = ghosts.chain(held_out.and_then(Participation::began)).find(|since| *since <= at) else {
             return false;
         };
 
@@ -220,7 +315,14 @@ impl Profile {
         !is_proposed && self.exposures.iter().filter(|seen| is_earlier(seen)).count() <= guessed
     }
 
-    /// Returns true if the customer has met the offer before the `outcome`. A page's own view proves nothing, so its
+    /// Returns true if a server makes the claim, and an imported impression of its offer came by time `at`.
+    fn has_imported_support(&self, candidate: &Candidate, at: Timestamp) -> bool {
+        let Claim { shown, origin, .. } = candidate.claim;
+        origin.source == Trust::Key
+            && self.exposures.iter().any(|seen| seen.offer == shown.offer && seen.is_imported() && seen.at() <= at)
+    }
+
+    /// Returns true if live facts show a contact with the offer before the `outcome`. A page's own view proves nothing, so its
     /// claim needs a proposition.
     fn knows(&self, outcome: OutcomeFact, trust: Trust) -> bool {
         let offer = outcome.shown.offer;
@@ -231,9 +333,12 @@ impl Profile {
         let of_orders = facts.outcomes_of(offer).filter(|known| known.order.is_some());
         let guessed: BTreeSet<Timestamp> = of_orders.filter_map(|known| Some(known.booked()?.at)).collect();
         let is_earlier = |seen: &Exposure| seen.offer == offer && seen.at() <= at;
-        let has_met = self.exposures.iter().any(|seen| is_earlier(seen) && !guessed.contains(&seen.at()))
-            || facts.outcomes().iter().any(|known| known.order.is_none() && is_earlier(&known.shown));
+        let has_met =
+            self.exposures.iter().any(|seen| is_earlier(seen) && !seen.is_imported() && !guessed.contains(&seen.at()))
+                || facts.outcomes().iter().any(|known| known.order.is_none() && is_earlier(&known.shown));
 
-        trust == Trust::Key && has_met || self.was_withheld(offer, at) || facts.proposition_for(outcome).is_some()
+        trust == Trust::Key && has_met
+            || self.was_withheld(offer, false, at)
+            || facts.proposition_for(outcome).is_some()
     }
 }

@@ -80,6 +80,7 @@ impl<L: StateReader> Draft<'_, L> {
                 return Err(OrderError::TooManyFromPages);
             }
 
+            after.provisional.retain(|known| fact.claim.is_none_or(|named| named.subject() != known.claim.subject()));
             after.received_at.get_or_insert(self.now());
             order.candidates.iter().for_each(|candidate| after.add_candidate(candidate.clone()));
             self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);

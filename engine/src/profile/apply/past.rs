@@ -19,6 +19,8 @@ struct Stale {
     has_lost_extreme: bool,
     /// The offers and times of the removed outcomes.
     outcomes: Vec<(OfferKey, Timestamp)>,
+    /// True if an impression was removed.
+    has_lost_impression: bool,
 }
 
 impl<L: StateReader> Draft<'_, L> {
@@ -30,6 +32,13 @@ impl<L: StateReader> Draft<'_, L> {
         let mut records = 0;
         for record in &past.records {
             records += u32::from(self.import_record(&id, &mut profile, record, &mut stale)?);
+        }
+
+        if stale.has_lost_impression {
+            let offers = self.withdraw_mentions(&id, &mut profile);
+            let answers = &profile.interactions.get_or_insert_default().answered;
+            stale.outcomes.extend(answers.iter().filter(|(offer, _)| offers.contains(offer)));
+            stale.has_lost_extreme |= !offers.is_empty();
         }
 
         let history = profile.interactions.get_or_insert_default();
@@ -132,7 +141,7 @@ impl<L: StateReader> Draft<'_, L> {
             PastEntry::Impression(exposure) => {
                 profile.insert_exposure(exposure.moved_to(at).imported());
                 profile.replace_implied(exposure.offer, now);
-                self.confirm_mentions(id, profile, exposure.offer, at);
+                self.confirm_mentions(id, profile, exposure.offer, at, false);
             }
             PastEntry::Outcome(mut outcome, is_positive) => {
                 outcome.at = at;
@@ -220,6 +229,7 @@ impl<L: StateReader> Draft<'_, L> {
             Stored::Impression(seen) => {
                 profile.retract_imported(seen.moved_to(at));
                 profile.restore_implied(seen.offer, now);
+                stale.has_lost_impression = true;
             }
         }
 

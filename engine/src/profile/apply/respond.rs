@@ -117,7 +117,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         // A purchase can overtake the view that led to it.
         if let Some(seen_at) = respond.client_time.filter(|_| respond.outcome == IMPRESSION) {
-            self.confirm_mentions(id, profile, respond.offer, seen_at);
+            self.confirm_mentions(id, profile, respond.offer, seen_at, true);
         }
         Ok(answer)
     }

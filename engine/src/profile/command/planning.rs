@@ -8,8 +8,8 @@ use crate::catalog::outcomes::{CONVERSION, IMPRESSION, REDEMPTION};
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut, OutcomeKey, PlacementKey, TenantId};
 use crate::model::offer::{CapScope, CountOn, OfferKind};
+use crate::model::settings::Sentiment;
 use crate::model::settings::currency::{Amount, Currency};
-use crate::model::settings::{GLOBAL_HOLDOUT, Sentiment};
 use crate::primitives::counting::cap_window;
 use crate::profile::command::measuring::feeds_of_conversion;
 use crate::profile::command::trust::Trust;
@@ -23,7 +23,6 @@ use crate::profile::state::metrics::MetricUpdates;
 use crate::profile::state::view::{EscrowView, Instant};
 use crate::profile::store::access::ProfileId;
 use crate::profile::tallies::evidence_rules::Provenance;
-use crate::profile::tallies::experiments::ExperimentId;
 use crate::profile::tallies::receptions::FeatureBins;
 use crate::time::Timestamp;
 
@@ -228,7 +227,9 @@ fn was_withheld(
     (request, order): (&RespondRequest, &OrderFacts),
     at: Timestamp,
 ) -> bool {
-    let Some(history) = profile.interactions.as_ref().filter(|_| request.outcome != IMPRESSION) else { return false };
+    if request.outcome == IMPRESSION {
+        return false;
+    }
 
     // An order stays withheld when it is sent again, unless it now names a proposition that came before it.
     // A later proposition cannot have led to the order, whatever its offer.
@@ -241,15 +242,13 @@ fn was_withheld(
     if !is_counted && order.reports().any(is_withheld) {
         return true;
     }
-    let is_held_out_of_all = || {
-        let part = history.experiments.participation(ExperimentId::of(GLOBAL_HOLDOUT), at);
-        let offer = catalog.offers().get(request.offer).map(|offer| &offer.body);
-        catalog.settings().global_holdout.is_some()
-            && part.is_some_and(|part| part.control && !part.moved)
-            && offer.is_some_and(|offer| offer.kind == OfferKind::General && !offer.mandatory)
-    };
     request.proposition.is_none()
-        && (profile.was_withheld(request.offer, at) || is_held_out_of_all() && profile.is_stranger_to(request.offer))
+        && profile.was_withheld(request.offer, is_under_global_holdout(catalog, request.offer), at)
+}
+
+fn is_under_global_holdout(catalog: &TenantCatalog, offer: OfferKey) -> bool {
+    catalog.settings().global_holdout.is_some()
+        && catalog.offers().get(offer).is_some_and(|row| row.body.kind == OfferKind::General && !row.body.mandatory)
 }
 
 /// Returns the event that a cap counts; `None` for an outcome that the tenant no longer has.
@@ -296,8 +295,16 @@ impl Order {
         let is_positive = catalog.outcomes().get(name).is_some_and(|outcome| outcome.sentiment == Sentiment::Positive);
         let is_purchase = offer.is_none() && catalog.settings().is_purchase(name);
         let refund = report.refund.clone();
-        let message =
-            Message { name: name.to_owned(), is_positive, is_purchase, offer, amount, refund, ..Message::default() };
+        let message = Message {
+            name: name.to_owned(),
+            is_positive,
+            is_purchase,
+            is_under_global_holdout: offer.is_some_and(|offer| is_under_global_holdout(catalog, offer)),
+            offer,
+            amount,
+            refund,
+            ..Message::default()
+        };
 
         let caps = offer.into_iter().flat_map(|offer| catalog.caps(offer));
         let kept_caps = caps.filter(|cap| !cap.return_on_refund).map(|cap| cap.cap).collect();

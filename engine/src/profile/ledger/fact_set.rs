@@ -28,7 +28,7 @@ pub(crate) struct Packed {
     hash: u64,
     until: Timestamp,
     lacks_unit: bool,
-    /// The time at which the order arrived, if it has candidates; otherwise 0.
+    /// The time at which the order arrived, if it has waiting or provisional candidates; otherwise 0.
     waits_since: Timestamp,
     bytes: Arc<[u8]>,
 }
@@ -37,7 +37,10 @@ impl Packed {
     fn new(order: &OrderFacts) -> Self {
         let bytes: Arc<[u8]> = codec::encode(order).into();
         let lacks_unit = order.units.iter().any(|unit| unit.state == UnitState::Refused);
-        let waits_since = order.received_at.filter(|_| !order.candidates.is_empty()).unwrap_or_default();
+        let waits_since = order
+            .received_at
+            .filter(|_| !order.candidates.is_empty() || !order.provisional.is_empty())
+            .unwrap_or_default();
         Packed { hash: order.hash, until: order.until, lacks_unit, waits_since, bytes }
     }
 

@@ -99,6 +99,8 @@ pub struct Message {
     pub is_positive: bool,
     /// True if the message is a purchase event, by the settings at its arrival.
     pub is_purchase: bool,
+    /// True if a global holdout covered the outcome's offer at its arrival.
+    pub is_under_global_holdout: bool,
     /// The offer of the outcome, or the offer that the event is about.
     pub offer: Option<OfferKey>,
     /// The channel of an event.
@@ -215,6 +217,8 @@ pub struct OrderFacts {
     pub candidates: Vec<Candidate>,
     /// The withheld claims that count if a merge shows that the customer had met their offer.
     pub(crate) withheld: Vec<Candidate>,
+    /// The counted mentions that only imported impressions support. They wait again if those are removed.
+    pub(crate) provisional: Vec<Candidate>,
     pub(crate) units: Vec<Unit>,
     /// The experiments whose window holds the order's time.
     pub(crate) experiments: Vec<ExperimentId>,
@@ -547,6 +551,7 @@ impl OrderFacts {
 
         self.candidates.iter().for_each(|candidate| union.add_candidate(candidate.clone()));
         self.withheld.iter().for_each(|candidate| union.add_withheld(candidate.clone()));
+        union.provisional.extend(self.provisional.iter().cloned());
         union.received_at = self.received_at.into_iter().chain(other.received_at).min();
         union.until = self.until.max(other.until);
         union.promise = self.promise.clone().or(union.promise);

@@ -164,13 +164,6 @@ impl Profile {
         self.interactions.as_ref()?.orders.get(hash)
     }
 
-    /// Returns true if the offer was never shown to the customer, and holds no reservation.
-    pub(crate) fn is_stranger_to(&self, offer: OfferKey) -> bool {
-        let mut reservations = self.interactions.iter().flat_map(|interactions| interactions.reservations.iter());
-        reservations.all(|held| held.offer != offer || held.is_hold())
-            && self.exposures.iter().all(|seen| seen.offer != offer)
-    }
-
     /// Returns the counts of the behavioral metrics.
     pub fn metrics(&self) -> Option<&Metrics> {
         self.interactions.as_ref().map(|interactions| &interactions.metrics)
