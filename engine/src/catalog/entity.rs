@@ -11,6 +11,7 @@ use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::fields::fault::Faults;
 use crate::fields::record::Record;
 use crate::model::{Entity, Ref, Status};
+use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
 /// The end of a message about a deletion that needs `force`.
@@ -69,7 +70,7 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
     fn reindex(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 
     /// Names the counts that would miss earlier events if this validated body were stored under `id`.
-    fn restarted_counts(&self, _tenant: &TenantCatalog, _id: &str) -> Vec<String> {
+    fn restarted_counts(&self, _tenant: &TenantCatalog, _id: &str, _now: Timestamp) -> Vec<String> {
         Vec::new()
     }
 

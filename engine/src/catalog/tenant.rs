@@ -165,6 +165,8 @@ pub(crate) struct TenantState {
     pub(crate) code_generation: u64,
     pub(crate) settings: Settings,
     pub(crate) quotas: Quotas,
+    /// Profiles may have dropped their history before this time, under a lower `historySeconds`.
+    pub(crate) history_from: Timestamp,
     pub(crate) settings_revision: Revision,
     pub(crate) settings_updated_at: Timestamp,
     pub(crate) outcomes: Outcomes,

@@ -17,6 +17,7 @@ use crate::model::filter::{FilterCondition, FilterOperator};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
 use crate::model::policy::PolicyConfig;
 use crate::primitives::counting::rolling_length;
+use crate::time::Timestamp;
 use crate::value::Value;
 
 /// The names that metric filters can read besides properties, each with its kind.
@@ -76,7 +77,7 @@ impl Authored for BehavioralMetric {
         self.generation = before.generation + u32::from(resumes || !self.continues(before));
     }
 
-    fn restarted_counts(&self, tenant: &TenantCatalog, id: &str) -> Vec<String> {
+    fn restarted_counts(&self, tenant: &TenantCatalog, id: &str, _now: Timestamp) -> Vec<String> {
         Vec::from_iter(tenant.restarts_metric(id, self).then(|| format!("the metric {}", self.name)))
     }
 

@@ -174,7 +174,7 @@ impl TenantCatalog {
             Op::RestoreFlow { id, config, is_exported } => publish::restore(self, id, config, *is_exported, stamp)?,
             Op::RollbackFlow { id, version } => publish::roll_back(self, id, *version, stamp)?,
             Op::UpdateSettings { patch, expected } => tenancy::update_settings(self, patch, *expected, stamp)?,
-            Op::UpdateQuotas { patch } => self.update_quotas(patch)?,
+            Op::UpdateQuotas { patch } => self.update_quotas(patch, stamp.at)?,
             Op::PutRows { schema, columns, rows } => reference::put_rows(self, schema, columns, rows)?,
             Op::PutRow { schema, name, row } => reference::put_row(self, schema, name, row)?,
             Op::DeleteRows { schema, name } => reference::delete_rows(self, schema, name.as_deref())?,
@@ -300,7 +300,7 @@ fn create<T: Authored>(
             id.to_owned()
         }
     };
-    restarts::check(tenant, &id, &body, restart)?;
+    restarts::check(tenant, &id, &body, restart, stamp.at)?;
 
     if let Some(slug) = category_slug {
         count_slug(tenant, slug);
@@ -360,7 +360,7 @@ fn update<T: Authored>(
     if body.bindings() > before.body.bindings() {
         tenant.check_cells(T::KIND)?;
     }
-    restarts::check(tenant, id, &body, restart)?;
+    restarts::check(tenant, id, &body, restart, stamp.at)?;
 
     let row = stamp.revise(&before, body);
     Ok(store(tenant, row, Some(&before.body), new_category, stamp))

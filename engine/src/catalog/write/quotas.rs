@@ -10,7 +10,7 @@ use crate::fields::fault::Faults;
 use crate::fields::record::Field;
 use crate::limits::{API_KEYS_MAX, ID_BYTES_MAX, REFERENCE_BYTES_MAX};
 use crate::model::settings::quotas::{Quotas, TableUse};
-use crate::time::DAY_MS;
+use crate::time::{DAY_MS, Timestamp};
 use crate::value::Value;
 
 const FEWER_CELLS: &str =
@@ -20,6 +20,14 @@ impl TenantCatalog {
     /// Returns the tenant's quotas.
     pub fn quotas(&self) -> &Quotas {
         &self.state.quotas
+    }
+
+    /// Returns how far back every profile has its history at `now`, in milliseconds.
+    pub(crate) fn known_history_ms(&self, now: Timestamp) -> i64 {
+        match self.state.history_from {
+            Timestamp(0) => self.quotas().history_ms(),
+            from => self.quotas().history_ms().min(now.since_ms(from)),
+        }
     }
 
     /// Returns how long after a decision its outcomes are accepted, in milliseconds.
@@ -95,13 +103,18 @@ impl TenantCatalog {
     }
 
     /// Applies a merge patch to the quotas. Null restores a default.
-    pub(crate) fn update_quotas(&mut self, patch: &Value) -> Result<Changed, Refusal> {
+    pub(crate) fn update_quotas(&mut self, patch: &Value, now: Timestamp) -> Result<Changed, Refusal> {
         text::check_body(patch)?;
+        let old_ms = self.quotas().history_ms();
         let mut faults = Faults::new();
         let read = Quotas::read(&self.quotas().write().merge_patch(patch), &mut faults);
         match read.inspect(|quotas| quotas.check(&mut faults)) {
             Some(quotas) if faults.is_empty() => self.state.quotas = quotas,
             Some(_) | None => return Err(Refusal::Invalid(faults.into_vec())),
+        }
+
+        if old_ms < self.quotas().history_ms() {
+            self.state.history_from = self.state.history_from.max(now.plus_ms(-old_ms));
         }
         Ok(Changed::plain("quotas", vec![Touched::Shared]))
     }

@@ -12,6 +12,7 @@ use crate::keys::OfferKey;
 use crate::model::Status;
 use crate::model::metric::BehavioralMetric;
 use crate::model::offer::{CapScope, CountOn, Offer};
+use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
 /// The field by which the write of an offer or a metric accepts that counts start again. It is not stored.
@@ -53,8 +54,14 @@ pub(super) fn take_flag(kind: EntityKind, fields: &mut Members) -> Result<bool, 
 }
 
 /// Refuses to store `body` under `id` if that restarts a count, unless `restart` is true.
-pub(super) fn check<T: Authored>(tenant: &TenantCatalog, id: &str, body: &T, restart: bool) -> Result<(), Refusal> {
-    let restarted = body.restarted_counts(tenant, id);
+pub(super) fn check<T: Authored>(
+    tenant: &TenantCatalog,
+    id: &str,
+    body: &T,
+    restart: bool,
+    now: Timestamp,
+) -> Result<(), Refusal> {
+    let restarted = body.restarted_counts(tenant, id, now);
     if restart || restarted.is_empty() {
         return Ok(());
     }
@@ -70,7 +77,7 @@ pub(super) fn check<T: Authored>(tenant: &TenantCatalog, id: &str, body: &T, res
 impl TenantCatalog {
     /// Names the changed caps of `offer` whose past is unknown.
     /// The first cap of a scope and event is no change, unless it takes over the name of a present cap.
-    pub(crate) fn restarted_caps(&self, id: &str, offer: &Offer) -> Vec<String> {
+    pub(crate) fn restarted_caps(&self, id: &str, offer: &Offer, now: Timestamp) -> Vec<String> {
         let stored = self.offers.by_id(id);
         let old = stored.map_or(&[][..], |row| self.caps(row.key));
         let has_been_live = stored.is_some_and(|row| row.body.status != Status::Draft);
@@ -84,7 +91,7 @@ impl TenantCatalog {
         let new = self.normalized_caps(offer);
         let mut restarted = Vec::new();
         for (cap, predecessor) in new.iter().zip(predecessors(&new, old)) {
-            if predecessor.is_none() && !cap.is_covered_by_history(self.quotas().history_ms()) && was_counted(cap) {
+            if predecessor.is_none() && !cap.is_covered_by_history(self.known_history_ms(now)) && was_counted(cap) {
                 restarted.push(format!("the cap {}", cap.key));
             }
         }
@@ -125,11 +132,12 @@ impl TenantCatalog {
 
         let has_past =
             kind == EntityKind::Offer && before.offers.is_id_used(id) && before.status(kind, id) != Some(Status::Draft);
-        let Some(offer) = self.offers.key_of(id).filter(|_| has_past) else { return Vec::new() };
+        let Some(offer) = self.offers.by_id(id).filter(|_| has_past) else { return Vec::new() };
 
-        let new = self.caps(offer).iter().filter(|cap| cap.cap.0 >= before.state.next_cap);
-        let restarted =
-            new.filter(|cap| cap.origin != CapOrigin::Codes && !cap.is_covered_by_history(self.quotas().history_ms()));
+        let new = self.caps(offer.key).iter().filter(|cap| cap.cap.0 >= before.state.next_cap);
+        let restarted = new.filter(|cap| {
+            cap.origin != CapOrigin::Codes && !cap.is_covered_by_history(self.known_history_ms(offer.updated_at))
+        });
         restarted.map(|cap| format!("its cap {} does not count all earlier events", cap.key)).collect()
     }
 }

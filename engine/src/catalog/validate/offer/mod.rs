@@ -30,6 +30,7 @@ use crate::model::offer::{
 };
 use crate::model::placement::Placement;
 use crate::model::{Entity, Ref, Status};
+use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
 impl Authored for Offer {
@@ -111,8 +112,8 @@ impl Authored for Offer {
         tenant.index.retag(before.map_or(&[], |body| &body.tags), after.map_or(&[], |body| &body.tags));
     }
 
-    fn restarted_counts(&self, tenant: &TenantCatalog, id: &str) -> Vec<String> {
-        tenant.restarted_caps(id, self)
+    fn restarted_counts(&self, tenant: &TenantCatalog, id: &str, now: Timestamp) -> Vec<String> {
+        tenant.restarted_caps(id, self, now)
     }
 
     fn update_dependents(tenant: &mut TenantCatalog, key: OfferKey, before: Option<&Self>, after: Option<&Self>) {

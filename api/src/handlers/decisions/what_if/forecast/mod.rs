@@ -115,6 +115,7 @@ pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
     let returning = body.returning_percent.map(|percent| f64::from(percent.0) / 100.0);
     let setting =
         Setting { variant, has_changes, span, per_day, returning, accounts: accounts?, today, yesterday, before };
+    setting.check_periods()?;
 
     let stage = Stage::Sampling(batch_run, traces);
     Ok(stream(
@@ -174,6 +175,25 @@ struct Setting {
 }
 
 impl Setting {
+    /// Refuses a new period for a running global cap. Only the shards know what it has spent in that period.
+    fn check_periods(&self) -> Result<(), Problem> {
+        let [current, changed] = self.variant.both().map(|under| under.catalog);
+        for offer in current.offers().iter() {
+            for cap in current.caps(offer.key) {
+                let has_new_period = changed.caps(offer.key).iter().any(|new| new.cap == cap.cap && new.per != cap.per);
+                if has_new_period && self.accounts.iter().any(|account| account.cap == cap.cap) {
+                    let message = format!(
+                        "must not change the period of the running cap {} of the offer {:?}, because its use in \
+                         the new period is not known yet; make that change first, and then forecast",
+                        cap.key, offer.id
+                    );
+                    return Err(Problem::invalid("/changes", message));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Returns each global cap's balance at time `at`: its current usage, minus the usage estimated from the
     /// propositions of the `later` days.
     fn balances(&self, at: Timestamp, later: &[&Day]) -> BTreeMap<CapKey, Balance> {
