@@ -222,3 +222,34 @@ async fn a_new_cap_on_decisions_counts_no_impression() {
     assert_eq!(names(&shop.recommend("ann").await), ["A"]);
     assert!(names(&shop.recommend("ann").await).is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_raised_history_covers_a_longer_cap_only_once_it_has_grown() {
+    let shop = Shop::open().await;
+    let cap = |per| json!({"scope": "profile", "limit": 1, "per": per});
+    shop.set_cap(cap("day")).await;
+    for seconds in [200_000, 2_000_000, 3_000_000] {
+        let body = json!({"historySeconds": seconds}).to_string();
+        shop.node.call_as(Role::Operator, "PUT", "/cluster/tenants/default/quotas?wait=all", &body).await;
+    }
+    assert_refused(&shop.by(Role::Admin, "PUT", "offers/a", json!({"caps": [cap("week")]})).await, 409, "restart");
+
+    shop.travel_to("2026-06-07T12:00:00Z");
+    shop.set_cap(cap("week")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forecast_refuses_a_new_period_of_a_running_global_cap() {
+    let shop = Shop::open().await;
+    shop.set_cap(global_cap(5, "day", "impression", "strict")).await;
+    settle().await;
+    shop.sell_out().await;
+
+    for (per, status) in [("day", 200), ("week", 400)] {
+        let change =
+            json!({"kind": "offers", "id": "a", "set": {"caps": [global_cap(9, per, "impression", "strict")]}});
+        let body = json!({"until": "2026-06-03", "decisionsPerDay": 10, "profiles": {"request": {"channel": "web"}}, "changes": [change]});
+        let reply = shop.by(Role::Admin, "POST", "forecast", body).await;
+        assert_eq!(reply.status, status, "{}", String::from_utf8_lossy(&reply.bytes));
+    }
+}

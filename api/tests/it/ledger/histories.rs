@@ -475,16 +475,8 @@ impl Generator<'_> {
     }
 
     fn remove_imports(&mut self) {
-        let has_coupon = |steps: &[Step], offer| {
-            steps
-                .iter()
-                .any(|step| matches!(step.entry.fact, Fact::Order { claim, .. } if claim == Some(Claim::Coupon(offer))))
-        };
-
         for step in self.steps.clone().into_iter().filter(|step| step.route == Route::History) {
-            // A coupon's conversion outlasts the impression that has supported it.
-            let may_support = matches!(step.entry.fact, Fact::Outcome { action: Action::Impression, offer, .. } if has_coupon(&self.steps, offer));
-            if !may_support && self.draws(RemovedImports) {
+            if self.draws(RemovedImports) {
                 self.steps.push(Step { route: Route::Removal, ..step });
             }
         }

@@ -141,3 +141,24 @@ async fn a_shops_own_event_completes_a_redemption_until_a_known_purchase_gives_t
         assert_eq!(sums(&shop).await, expected, "{name}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_global_holdout_withholds_an_order_without_a_ghost_before_and_after_a_merge() {
+    for is_merged_first in [true, false] {
+        let shop = Shop::open().await;
+        shop.put("settings", json!({"globalHoldout": {"percent": 100}})).await;
+        shop.recommend("ann").await;
+        shop.post("offers", json!({"name": "B", "status": "active"})).await;
+
+        shop.put("profiles/lead", json!({"attributes": {"name": "Ann"}})).await;
+        if is_merged_first {
+            merge(&shop, "lead").await;
+        }
+        shop.report("respond", with(outcome("1", 80), json!({"customerId": "lead", "offerId": "B"}))).await;
+        merge(&shop, "lead").await;
+
+        for row in shop.get("reports").await["items"].as_array().unwrap() {
+            assert_eq!(["impressions", "conversions", "revenue"].map(|name| row[name].clone()), [0, 0, 0]);
+        }
+    }
+}

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::orders::export;
+use super::orders::{complete_order, export};
 use super::refunds::{outcome, with};
 use super::{NOTHING, Shop, names};
 
@@ -205,4 +205,46 @@ async fn fatigue_returns_when_the_outcome_that_ended_it_is_removed() {
         changes(&shop, &deleted(&line)).await;
         assert!((score().await / tired - 1.0).abs() < 0.001);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_of_one_kind_keeps_the_other_kinds() {
+    let old = shop().await;
+    let new = shop().await;
+    old.import(json!({"history": lines(&[json!({})])})).await;
+    let all = export(&old).await;
+    new.import(json!({"history": all})).await;
+    let before = state(&new).await;
+
+    for line in all {
+        changes(&new, &with(line, json!({"exportedAt": "2026-06-01T13:30:00Z"}))).await;
+        assert_eq!(state(&new).await, before);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mention_converts_only_while_an_impression_supports_it() {
+    let shop = shop().await;
+    let sum = async |name| shop.get("reports").await["items"][0][name].as_i64().unwrap_or(0);
+    let sums = async || [sum("conversions").await, sum("revenue").await];
+    let [first, second] = ["1", "2"].map(|id| line(json!({"outcome": "impression", "id": id})));
+    complete_order(&shop, "ann", json!({"total": 80, "products": [{"sku": "A"}]})).await;
+    let before = state(&shop).await;
+
+    for line in [&first, &second, &deleted(&first)] {
+        changes(&shop, line).await;
+        assert_eq!(sums().await, [1, 80]);
+    }
+    changes(&shop, &deleted(&second)).await;
+    assert_eq!(sums().await, [0, 0]);
+    assert_eq!(state(&shop).await, before);
+
+    // A live view that arrives late supports the order for good.
+    changes(&shop, &first).await;
+    shop.travel_to("2026-06-01T12:05:00Z");
+    let view =
+        json!({"customerId": "ann", "offerId": "A", "outcome": "impression", "timestamp": "2026-06-01T11:59:00Z"});
+    shop.report("respond", view).await;
+    changes(&shop, &deleted(&first)).await;
+    assert_eq!(sums().await, [1, 80]);
 }

@@ -372,3 +372,21 @@ async fn a_dropped_visitor_keeps_the_orders_that_servers_have_reported() {
     }
     assert!(!exists(&shop, "visitor:web:v").await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_lowers_the_experiment_of_a_dropped_visitor() {
+    let shop = open(json!([]), json!({})).await;
+    shop.node.ok("PUT", "/api/v1/settings?wait=all", r#"{"globalHoldout": {"percent": 0}}"#).await;
+    visit(&shop, "v").await;
+
+    for (value, revenue) in [(80, 80), (-30, 50)] {
+        let body = json!({"customerId": "visitor:web:v", "offerId": "Bike", "outcome": "conversion", "orderId": "1",
+            "conversionValue": value, "idempotencyKey": value.to_string()});
+        shop.node.ok("POST", "/api/v1/respond", &body.to_string()).await;
+        pass_days(&shop, 31).await;
+
+        let results = shop.node.ok("GET", "/api/v1/experiments/global-holdout/results", "").await;
+        assert_eq!(used(&shop, "visitors").await, 0);
+        assert_eq!(results["arms"]["treatment"]["revenue"], revenue);
+    }
+}
