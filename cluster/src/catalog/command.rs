@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::ledger::Terms;
+use proffer_engine::budget::loans::LentTotals;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::budget::pacing::Timetable;
 use proffer_engine::catalog::{self, Op};
@@ -117,6 +118,8 @@ pub enum MetaOp {
     Handover(u64, MapStep),
     /// Set the number of shards up to which the cluster scales by itself.
     Autoscale(u16),
+    /// Record the units of rolling caps that a shard has lent in merges.
+    Lend(ShardId, LentTotals),
 }
 
 /// A budget account to open: its id, its terms, and its timetable if it is paced.

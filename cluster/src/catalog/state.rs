@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::budget::ledger::{AccountState, Ledger};
+use proffer_engine::budget::loans::LentTotals;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::{self, CapDefinition, Catalog, TenantCatalog, Touched};
 use proffer_engine::keys::{CapKey, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::profile::command::Position;
+use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 
@@ -90,6 +92,11 @@ impl MetaState {
     pub(crate) fn take_numbers_back(&mut self, shards: &mut [ShardState]) {
         shards.iter_mut().zip(0..).for_each(|(state, shard)| state.return_numbers(ShardId(shard), &mut self.ledger));
         self.ledger.reverse_numbers();
+    }
+
+    /// Balances the loans of `shards`, which are all about to be force-recovered.
+    pub(crate) fn balance_loans(&mut self, shards: &[ShardState]) {
+        self.ledger.balance_loans(self.shards(), |shard, id| shards.get(usize::from(shard.0))?.account(id));
     }
 
     /// Returns the catalog of a backup, which a restore changes outside the log.
@@ -241,7 +248,18 @@ impl MetaState {
             }
             MetaOp::Autoscale(shards) => applied_or_barred(self.arrange(|roster| roster.set_autoscale(*shards))),
             MetaOp::Handover(epoch, step) => applied_or_barred(self.hand_over(*epoch, step)),
+            MetaOp::Lend(shard, totals) => applied_or_barred(self.book_merge_loans(*shard, totals)),
         }
+    }
+
+    /// Records a shard's loans in merges. Refuses those of a lost generation, because its heir may free the same units.
+    fn book_merge_loans(&mut self, shard: ShardId, totals: &LentTotals) -> Result<(), String> {
+        if totals.generation != self.roster.generation(Group::Shard(shard)) {
+            return Err(format!("shard {} was force-recovered during the call; retry in a moment", shard.0));
+        }
+
+        self.ledger.book_merge_loans(shard, &totals.accounts);
+        Ok(())
     }
 
     /// Applies a step of a handover to the shard map, and records its loans in the ledger.

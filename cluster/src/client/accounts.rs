@@ -144,8 +144,9 @@ mod tests {
     const ACCOUNT: AccountId = AccountId { tenant: 0, cap: CapKey(4), ordinal: 0 };
 
     fn row(limit: u64, totals: [(u16, u64, u64, u64); 2]) -> LedgerRow {
-        let totals = totals
-            .map(|(shard, granted, returned, minted)| (ShardId(shard), Totals { granted, returned, minted, lent: 0 }));
+        let totals = totals.map(|(shard, granted, returned, minted)| {
+            (ShardId(shard), Totals { granted, returned, minted, ..Totals::default() })
+        });
         let (out, back) =
             totals.iter().fold((0, 0), |(out, back), (_, of)| (out + of.granted + of.minted, back + of.returned));
         let pool = i64::try_from(limit + back).unwrap() - i64::try_from(out).unwrap();

@@ -108,16 +108,25 @@ impl Merging {
         }
     }
 
-    /// Freezes the source profile of a merge, and returns its contents.
+    /// Freezes the source profile of a merge, and returns its contents once the ledger knows of its loans.
     pub(crate) async fn seal(&self, of: Pair<'_>, deadline: Instant) -> Result<Box<ProfileTransfer>, Error> {
         self.step(of, of.source, MergeStep::Seal { into: of.target.clone() }, deadline).await?;
         let request =
             ShardRequest::Lookup(of.tenant.clone(), Lookup::Transfer { customer: of.source.clone(), merge: of.merge });
-        let answer = self
-            .leader_client
-            .call_slot(self.leader_client.local.slot(of.tenant, of.source), &request, deadline)
-            .await?;
-        if let ShardAnswer::Transfer(transfer) = answer { Ok(transfer) } else { Err(Error::Unknown) }
+        let client = &self.leader_client;
+        let slot = client.local.slot(of.tenant, of.source);
+
+        loop {
+            let shard = client.local.owner(slot);
+            let answer = client.call_slot(slot, &request, deadline).await?;
+            let ShardAnswer::Transfer(transfer) = answer else { return Err(Error::Unknown) };
+
+            // If the slot has moved, either shard may have answered.
+            if client.local.owner(slot) == shard {
+                client.book_loans(shard, &transfer.lent, deadline).await?;
+                return Ok(transfer);
+            }
+        }
     }
 
     /// Completes a merge: redirects the ids that lead to the source, removes the source, then notifies the target.

@@ -7,6 +7,7 @@ use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::holdings::{Grants, Holdings};
 use proffer_engine::budget::ledger::Totals;
 use proffer_engine::budget::ledger::codes::Numbers;
+use proffer_engine::budget::loans::LentTotals;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::budget::pacing::Pacer;
 use proffer_engine::catalog::Command;
@@ -61,6 +62,8 @@ pub(crate) enum MetaRequest {
     Spending(TenantId),
     /// Records a step of the handover with this epoch.
     Handover(u64, MapStep),
+    /// Record the units of rolling caps that a shard has lent in merges.
+    Lend(ShardId, LentTotals),
 }
 
 /// The answer to a [`MetaRequest`].

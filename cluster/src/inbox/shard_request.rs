@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use proffer_engine::budget::escrow::EscrowReport;
+use proffer_engine::budget::loans::LentTotals;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
@@ -283,6 +284,7 @@ pub(crate) struct HandoverProgress {
     pub(crate) epoch: u64,
     /// The requested part of the outgoing parcel, if there is such a parcel.
     pub(crate) part: Option<ParcelPart>,
+    pub(crate) lent: LentTotals,
 }
 
 /// A long read of a shard's state, which runs on a background thread.

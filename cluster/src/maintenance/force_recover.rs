@@ -125,6 +125,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     }
     states.iter().try_for_each(|state| check_level(state.level()))?;
     regroup(&mut states, &map.all().map(|shard| map.slots_of(shard)).collect::<Vec<_>>(), map.epoch());
+    catalog.balance_loans(&states);
 
     for (shard, mut state) in map.all().zip(states) {
         let recovery = roster.recovery(Group::Shard(shard)).expect("every group was begun anew just now");

@@ -73,8 +73,11 @@ impl LeaderClient {
     async fn pack(&self, epoch: u64, Move { donor, recipient, slots }: Move) -> Result<MapStep, Error> {
         self.call(recipient, &ShardRequest::internal_write(vec![ShardOp::Tick]), soon()).await?;
         self.order(donor, HandoverStep::Pack { epoch, slots }).await?;
-        let HandoverProgress { generation, part, .. } = self.progress_of(donor, NO_BYTES).await?;
+        let HandoverProgress { generation, part, lent, .. } = self.progress_of(donor, NO_BYTES).await?;
         let label = part.map(|part| part.label).filter(|label| label.epoch == epoch).ok_or(Error::Unknown)?;
+
+        // The parcel may hold a sealed profile, whose merge can no longer read the donor's totals.
+        self.book_loans(donor, &lent, soon()).await?;
         Ok(MapStep::Assign { slots: label.slots, loans: label.loans, generation })
     }
 

@@ -267,7 +267,7 @@ impl Request for MetaRequest {
             | MetaRequest::Configured(_)
             | MetaRequest::Renew(_)
             | MetaRequest::InForce(_) => Retry::Never,
-            MetaRequest::Enroll(_) | MetaRequest::Able { .. } => Retry::Idempotent,
+            MetaRequest::Enroll(_) | MetaRequest::Able { .. } | MetaRequest::Lend(..) => Retry::Idempotent,
             MetaRequest::Budget { .. }
             | MetaRequest::Everywhere(..)
             | MetaRequest::Grants

@@ -18,6 +18,7 @@ mod grantor;
 mod large_answers;
 mod leadership_gossip;
 pub(crate) mod learning;
+mod loans;
 mod local;
 pub mod message;
 mod node_request;

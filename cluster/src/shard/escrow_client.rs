@@ -117,7 +117,7 @@ impl EscrowClient {
             ShardOp::Merge(merge) => {
                 self.note_held(state, &merge.tenant, &merge.customer);
                 let held = match &merge.step {
-                    MergeStep::Receive(transfer) => &transfer.held[..],
+                    MergeStep::Receive(transfer) => &transfer.units.held[..],
                     MergeStep::Reopen => state.sealed(&merge.tenant, &merge.customer),
                     MergeStep::Expect { .. }
                     | MergeStep::Seal { .. }
@@ -130,10 +130,18 @@ impl EscrowClient {
                     | MergeStep::Unlink => &[],
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));
+
+                let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
+                let own = state.profile(&id).and_then(|profile| profile.interactions.as_ref());
+                // The units of orders are lent, or come back.
+                if matches!(merge.step, MergeStep::Seal { .. } | MergeStep::Reopen) {
+                    for order in own.iter().flat_map(|history| history.orders.iter()) {
+                        self.touched.extend(order.accounts());
+                    }
+                }
+
                 // An order that both profiles have counted returns a unit.
                 if let MergeStep::Receive(transfer) = &merge.step {
-                    let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
-                    let own = state.profile(&id).and_then(|profile| profile.interactions.as_ref());
                     for order in transfer.interactions.iter().flat_map(|history| history.orders.iter()) {
                         let known = own.and_then(|history| history.orders.get(order.hash)).unwrap_or_default();
                         self.note_returns(order.accounts().chain(known.accounts()));

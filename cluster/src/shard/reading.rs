@@ -45,8 +45,9 @@ impl ShardLeader {
     pub(super) fn read_handover(&self, offset: u64) -> Step {
         let generation = self.state.generation();
         let epoch = self.state.share().epoch;
-        ShardAnswer::Handover(Box::new(HandoverProgress { generation, epoch, part: self.state.outgoing_part(offset) }))
-            .into()
+        let part = self.state.outgoing_part(offset);
+        let lent = self.state.lent_in_merges();
+        ShardAnswer::Handover(Box::new(HandoverProgress { generation, epoch, part, lent })).into()
     }
 
     /// Reads the end of the shard's stream, and the erasures from `erased_from` on. All erasures count as new to a reader

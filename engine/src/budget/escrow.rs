@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 
 use crate::budget::daily::DailyTotals;
 use crate::budget::ledger::Totals;
+use crate::budget::loans::MergeTotals;
 use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms, UnitKind};
 use crate::budget::worth::{PacingReport, Quote, Scored, Worth};
 use crate::limits::COOLING_BUCKETS;
@@ -50,6 +51,7 @@ pub struct EscrowAccount {
     scored: Scored,
     /// See [`EscrowReport::net_loans`].
     net_loans: i128,
+    merges: MergeTotals,
     kind: UnitKind,
     /// See [`EscrowMessage::is_sold_out`].
     is_sold_out: bool,
@@ -137,6 +139,7 @@ impl EscrowAccount {
             quote: message.quote,
             scored: Scored::default(),
             net_loans: 0,
+            merges: MergeTotals::default(),
             kind: message.kind,
             is_sold_out: message.is_sold_out,
             edition: if message.edition.has_past { 0 } else { message.edition.number },
@@ -151,7 +154,7 @@ impl EscrowAccount {
     /// ledger's totals (`given`) show as granted and not returned, so all such units count as spent at `spent_by`.
     /// `known` is the surviving copy of the account; its end time, minted units, loans and daily totals are used.
     pub fn inherit(message: &EscrowMessage, given: Totals, known: Option<&EscrowAccount>, spent_by: Timestamp) -> Self {
-        let Totals { granted, returned, minted, lent } = given;
+        let Totals { granted, returned, minted, lent: lent_in_handovers, lent_in_merges } = given;
         let mut account =
             EscrowAccount::open(&EscrowMessage { granted: 0, recall: Recall::Nothing, ..*message }, spent_by);
         if let Some(known) = known {
@@ -159,15 +162,23 @@ impl EscrowAccount {
                 account.span.until = account.span.until.min(known.span.until);
             }
             account.net_loans = known.net_loans;
+            account.merges = MergeTotals { owed: 0, ..known.merges };
         }
         account.minted = minted.max(known.map_or(0, |known| known.minted));
+
+        account.merges.lent = account.merges.lent.max(lent_in_merges);
+        let lent = lent_in_handovers + account.merges.net();
 
         // Lent units stay lent. All others are reserved and then spent, so that a rolling cap frees them after one window.
         account.granted_seen = granted;
         account.returned = returned;
         // The shard may have minted the units that it lent, and not reported them.
-        account.minted += if lent > 0 { units(lent - account.out()) } else { 0 };
+        let backed = if message.soft.is_some() { lent } else { lent.min(lent_in_handovers) };
+        account.minted += if backed > 0 { units(backed - account.out()) } else { 0 };
         account.spent = account.out().min(lent);
+        if account.cooling_ms > 0 {
+            account.merges.owed = units(lent - account.spent);
+        }
 
         account.reserved = account.free();
         account.confirm(account.reserved, spent_by);
@@ -483,6 +494,7 @@ impl EscrowAccount {
             soft,
             scored: Scored::default(),
             net_loans: 0,
+            merges: MergeTotals::default(),
             daily: DailyTotals::default(),
             // The other shard confirms a new period only after it has counted its own past.
             version: if self.is_recounted { 0 } else { self.version },
@@ -502,28 +514,46 @@ impl EscrowAccount {
         amount
     }
 
-    /// Returns true if a reservation follows its profile into a merge, as a loan: a hold on a promotion code does. The
-    /// ledger must know the loans of a rolling cap, and does not learn of merges.
-    pub(crate) fn lends_to_merges(&self) -> bool {
-        self.kind == UnitKind::Redemption && self.cooling_ms == 0
+    /// Books the lender's side of a [`Loan`](crate::budget::loans::Loan) of up to `amount`, and returns the lent amount.
+    pub(crate) fn lend_to_merge(&mut self, amount: u64, spent_at: Option<Timestamp>) -> u64 {
+        let mut borrower = self.for_another_shard();
+        let lent = match spent_at {
+            Some(at) => self.lend_cooling(amount, at, &mut borrower),
+            None => self.lend(amount, &mut borrower),
+        };
+
+        if self.cooling_ms > 0 {
+            self.merges.lent += lent;
+        }
+        lent
     }
 
-    /// Takes over a reservation of `amount` that its lender has already booked as lent.
-    pub(crate) fn borrow_reserved(&mut self, amount: u64) {
-        self.reserved += amount;
-        self.spent -= i128::from(amount);
+    /// Books the borrower's side of a [`Loan`](crate::budget::loans::Loan). The units of a hold become free.
+    pub(crate) fn borrow_from_merge(&mut self, amount: u64, spent_at: Option<Timestamp>) {
+        let usable = if self.cooling_ms > 0 { self.merges.borrow(amount) } else { amount };
+        self.spent -= i128::from(usable);
         self.net_loans -= i128::from(amount);
+
+        if let Some(at) = spent_at {
+            self.cool(usable, self.cooled_at(at));
+        }
+    }
+
+    /// Like [`EscrowAccount::reserve`], for a hold that began on another shard. It may outlast the account's period.
+    pub(crate) fn resume_hold(&mut self, amount: u64) -> bool {
+        self.reserve(amount, Timestamp(i64::MIN))
     }
 
     /// Like [`EscrowAccount::lend`], for the units that an order spent at `spent_at` and that are still inside a rolling
-    /// window. The order's new shard can then refund them.
-    pub(crate) fn lend_cooling(&mut self, amount: u64, spent_at: Timestamp, borrower: &mut EscrowAccount) {
+    /// window. The order's new shard can then refund them. Returns the lent amount.
+    pub(crate) fn lend_cooling(&mut self, amount: u64, spent_at: Timestamp, borrower: &mut EscrowAccount) -> u64 {
         let due = self.cooled_at(spent_at);
-        let Some((_, units)) = self.cooling.iter_mut().find(|(end, _)| *end == due) else { return };
+        let Some((_, units)) = self.cooling.iter_mut().find(|(end, _)| *end == due) else { return 0 };
         let amount = amount.min(*units);
         *units -= amount;
         borrower.cool(amount, due);
         self.book_loan(amount, borrower);
+        amount
     }
 
     /// Takes over `amount` units of a rolling cap that their lender has already booked as lent, and that were spent at `spent_at`.
@@ -540,9 +570,19 @@ impl EscrowAccount {
         borrower.net_loans -= i128::from(amount);
     }
 
-    /// Returns the units of a rolling cap that the shard has lent, minus those that it has borrowed; 0 for other caps.
+    /// Returns the units of a rolling cap that the shard has lent in handovers, minus those that it has borrowed; 0 for other caps.
     pub fn lent(&self) -> i128 {
-        if self.cooling_ms > 0 { self.spent } else { 0 }
+        if self.cooling_ms > 0 { self.spent - self.merges.net() } else { 0 }
+    }
+
+    /// Returns the units of a rolling cap that the shard has ever lent in merges.
+    pub(crate) fn lent_in_merges(&self) -> u64 {
+        self.merges.lent
+    }
+
+    /// Returns the units of a rolling cap that the shard has ever borrowed in merges.
+    pub(crate) fn borrowed_in_merges(&self) -> u64 {
+        self.merges.borrowed
     }
 
     /// Returns this account with the units and totals of another shard's account added. It keeps its own terms.
@@ -553,6 +593,7 @@ impl EscrowAccount {
         self.spent += other.spent;
         self.minted += other.minted;
         self.net_loans += other.net_loans;
+        self.merges.add(other.merges);
         other.cooling.iter().for_each(|(due, amount)| self.cool(*amount, *due));
 
         if !other.daily.is_empty() {

@@ -97,6 +97,8 @@ struct Given {
     minted_seen: u64,
     /// See [`Totals::lent`].
     lent: i128,
+    /// See [`Totals::lent_in_merges`].
+    lent_in_merges: u64,
     last: Option<EscrowReport>,
     /// True if the ledger cannot rely on the shard's totals, because the cap is or was soft, or because the totals are
     /// being rechecked after a contradictory report or a change of period.
@@ -303,14 +305,22 @@ pub struct Totals {
     pub returned: u64,
     /// Total units that the shard has reported as counted without a grant.
     pub minted: u64,
-    /// Units of a rolling cap that the shard has lent to other shards, minus those that it has borrowed. A forced recovery
+    /// Units of a rolling cap that the shard has lent in handovers, minus those that it has borrowed. A forced recovery
     /// frees a shard's units after one window, and must leave these out.
     pub lent: i128,
+    /// Total units of a rolling cap that the shard has lent in merges. Only the shard knows what it has borrowed.
+    pub lent_in_merges: u64,
 }
 
 impl Given {
     fn totals(&self) -> Totals {
-        Totals { granted: self.granted, returned: self.returned_seen, minted: self.minted_seen, lent: self.lent }
+        Totals {
+            granted: self.granted,
+            returned: self.returned_seen,
+            minted: self.minted_seen,
+            lent: self.lent,
+            lent_in_merges: self.lent_in_merges,
+        }
     }
 
     fn out(&self) -> i128 {

@@ -8,6 +8,7 @@ mod daily;
 pub mod escrow;
 pub mod holdings;
 pub mod ledger;
+pub mod loans;
 pub mod message;
 pub mod pacing;
 pub mod worth;

@@ -3,6 +3,7 @@
 mod owners;
 mod pools;
 mod redemptions;
+mod rolling_caps;
 mod shop_failures;
 
 use std::time::Duration;

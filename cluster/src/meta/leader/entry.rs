@@ -202,7 +202,7 @@ impl MetaLeader {
         while space.is_left()
             && let Some(commands) = self.coordinator.next_request(&roster)
         {
-            let is_report = commands.iter().all(|(op, _)| matches!(op, MetaOp::Configured(_)));
+            let is_report = commands.iter().all(|(op, _)| matches!(op, MetaOp::Configured(_) | MetaOp::Lend(..)));
             for (op, change) in commands {
                 self.enqueue(op, CommandOrigin::Roster(change), now, leader, space);
             }

@@ -221,6 +221,7 @@ impl MetaLeader {
             MetaRequest::Handover(epoch, step) => {
                 self.coordinator.queue(Queued::Op(MetaOp::Handover(epoch, step)), reply)
             }
+            MetaRequest::Lend(shard, totals) => self.coordinator.queue(Queued::Op(MetaOp::Lend(shard, totals)), reply),
             MetaRequest::Configured(report) => self.coordinator.queue(Queued::Report(report), reply),
             MetaRequest::Recover(recover) => self.coordinator.queue(Queued::Recover(recover), reply),
             MetaRequest::Operate(operation) => self.coordinator.queue(Queued::Operate(operation), reply),

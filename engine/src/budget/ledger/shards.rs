@@ -27,12 +27,52 @@ impl Ledger {
         }
     }
 
+    /// Records a shard's [totals of loans in merges](crate::budget::loans::LentTotals). Older totals change nothing.
+    pub fn book_merge_loans(&mut self, shard: ShardId, totals: &[(AccountId, u64)]) {
+        for (id, total) in totals {
+            let Some(account) = self.accounts.get_mut(id) else { continue };
+            let given = account.shards.entry(shard).or_default();
+            given.lent_in_merges = given.lent_in_merges.max(*total);
+        }
+    }
+
+    /// Makes the loans of each account add up to zero, before all `shards` are force-recovered at once. Their surviving
+    /// accounts (`known`) and the ledger may each lack other merges.
+    pub fn balance_loans<'a>(&mut self, shards: u16, known: impl Fn(ShardId, AccountId) -> Option<&'a EscrowAccount>) {
+        for (id, account) in self.accounts.iter_mut().filter(|(_, account)| account.cooling_ms > 0) {
+            let net_of = |shard| {
+                let given = account.shards.get(&shard).copied().unwrap_or_default();
+                let held = known(shard, *id);
+                let lent = held.map_or(0, EscrowAccount::lent_in_merges).max(given.lent_in_merges);
+                let borrowed = held.map_or(0, EscrowAccount::borrowed_in_merges);
+                let net = given.lent + i128::from(lent) - i128::from(borrowed);
+                // A shard that has passed on more units than it had must have borrowed them.
+                (net, net.min(given.out()))
+            };
+            let nets: Vec<(i128, i128)> = (0..shards).map(ShardId).map(net_of).collect();
+
+            let mut imbalance: i128 = nets.iter().map(|(_, possible)| possible).sum();
+            for (shard, (net, possible)) in (0..shards).map(ShardId).zip(nets) {
+                let out = account.shards.get(&shard).map_or(0, Given::out);
+                let share = imbalance.clamp(possible - out, possible.max(0));
+                imbalance -= share;
+
+                let correction = possible - share - net;
+                if correction != 0 {
+                    account.shards.entry(shard).or_default().lent += correction;
+                }
+            }
+        }
+    }
+
     /// Replaces the recorded loans of a stopped shard with those that its `accounts` show.
     pub fn set_loans<'a>(&mut self, shard: ShardId, accounts: impl Iterator<Item = (AccountId, &'a EscrowAccount)>) {
         for (id, held) in accounts {
             let Some(account) = self.accounts.get_mut(&id) else { continue };
-            if held.lent() != 0 || account.shards.contains_key(&shard) {
-                account.shards.entry(shard).or_default().lent = held.lent();
+            if held.lent() != 0 || held.lent_in_merges() > 0 || account.shards.contains_key(&shard) {
+                let given = account.shards.entry(shard).or_default();
+                given.lent = held.lent();
+                given.lent_in_merges = held.lent_in_merges();
             }
         }
     }
@@ -58,6 +98,7 @@ impl Given {
         self.returned_seen += other.returned_seen;
         self.minted_seen += other.minted_seen;
         self.lent += other.lent;
+        self.lent_in_merges += other.lent_in_merges;
         self.loose |= other.loose;
         self.last = match (self.last, other.last) {
             (Some(own), Some(other)) => Some(EscrowReport {

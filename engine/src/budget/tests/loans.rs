@@ -83,3 +83,66 @@ fn a_forced_recovery_of_the_donor_before_its_parcel_arrives_frees_each_unit_once
     accounts.iter_mut().for_each(|account| account.advance_time(AFTER_THE_WINDOW));
     assert_eq!(accounts.map(|account| account.free()), [5, 5]);
 }
+
+/// Lets the recipient of [`after_handover`] lend its five units back in a merge.
+/// Returns the ledger and the accounts, before and after the merge.
+fn around_merge() -> [(Ledger, [EscrowAccount; 2]); 2] {
+    let (mut ledger, [mut target, mut source]) = after_handover();
+    for (amount, spent_at) in [(3, None), (2, Some(NOW))] {
+        assert_eq!(source.lend_to_merge(amount, spent_at), amount);
+        ledger.book_merge_loans(SHARDS[1], &[(ACCOUNT, source.lent_in_merges())]);
+        target.borrow_from_merge(amount, spent_at);
+    }
+
+    // A late message changes nothing.
+    ledger.book_merge_loans(SHARDS[1], &[(ACCOUNT, 3)]);
+    [after_handover(), (ledger, [target, source])]
+}
+
+fn recovered(ledger: &Ledger, shard: usize, known: Option<&EscrowAccount>) -> EscrowAccount {
+    let message = ledger.message(ACCOUNT, SHARDS[shard], NOW).unwrap();
+    EscrowAccount::inherit(&message, ledger.given(ACCOUNT, SHARDS[shard]).unwrap(), known, NOW)
+}
+
+fn free_after_the_window(mut accounts: [EscrowAccount; 2]) -> u64 {
+    accounts.iter_mut().for_each(|account| account.advance_time(AFTER_THE_WINDOW));
+    accounts.iter().map(EscrowAccount::free).sum()
+}
+
+#[test]
+fn a_forced_recovery_after_a_merge_frees_no_unit_twice() {
+    let [(mut restored, before), (ledger, after)] = around_merge();
+    for (shard, account) in SHARDS.into_iter().zip(&after) {
+        restored.set_loans(shard, [(ACCOUNT, account)].into_iter());
+    }
+    assert_eq!(restored, ledger);
+
+    for (lost, survivors, free) in [(0, &after, 10), (1, &after, 10), (1, &before, 10), (0, &before, 5)] {
+        let mut accounts = after.clone();
+        accounts[lost] = recovered(&ledger, lost, Some(&survivors[lost]));
+        assert_eq!(free_after_the_window(accounts), free, "shard {lost} was lost");
+    }
+}
+
+#[test]
+fn a_lost_loan_that_was_passed_on_is_not_borrowed_twice() {
+    let [(_, before), (mut ledger, _)] = around_merge();
+    ledger.book_merge_loans(SHARDS[0], &[(ACCOUNT, 10)]);
+
+    let mut target = recovered(&ledger, 0, Some(&before[0]));
+    target.borrow_from_merge(5, None);
+    assert_eq!((target.free(), target.minted(), target.lent()), (0, 0, 5));
+}
+
+#[test]
+fn a_recovery_of_all_groups_frees_each_unit_once_whichever_group_has_lost_a_merge() {
+    let states = around_merge();
+    for case in 0..8 {
+        let mut ledger = states[case & 1].0.clone();
+        let known = [&states[(case >> 1) & 1].1[0], &states[case >> 2].1[1]];
+        ledger.balance_loans(2, |shard, _| Some(known[usize::from(shard.0)]));
+
+        let accounts = [0, 1].map(|shard| recovered(&ledger, shard, Some(known[shard])));
+        assert_eq!(free_after_the_window(accounts), 10, "case {case}");
+    }
+}

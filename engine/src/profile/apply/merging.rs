@@ -6,6 +6,8 @@
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::budget::loans::{LentTotals, Loan};
+use crate::budget::message::UnitKind;
 use crate::codec::encoded_len;
 use crate::keys::{CustomerId, OptOut, Symbol, TenantId};
 use crate::limits::{MERGED_MS, PROFILE_TRANSFER_BYTES};
@@ -13,8 +15,9 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
+use crate::profile::ledger::facts::UnitState;
 use crate::profile::records::RecordBody;
-use crate::profile::state::merges::{Arrival, Arriving, Away, Leaving, LoggedId, MergeId, Merges, unlink};
+use crate::profile::state::merges::{Arrival, Arriving, Away, Leaving, LoggedId, MergeId, Merges, SealedUnits, unlink};
 use crate::profile::state::suppression::{ErasedOrder, Heirs};
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -105,7 +108,8 @@ impl ProfileTransfer {
             rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
             exposures: profile.exposures.clone(),
             interactions,
-            held: profile.sealed_reservations().to_vec(),
+            units: profile.merges().and_then(Merges::sealed).cloned().unwrap_or_default(),
+            lent: LentTotals::default(),
             accounts: Vec::new(),
             former_ids: profile.merges().map_or(&[][..], Merges::former_ids).to_vec(),
             merged_before: profile.away().map_or(Timestamp(0), |away| away.merged_before),
@@ -137,17 +141,32 @@ impl ShardState {
     /// Returns the contents of the source profile of `merge`; `None` unless the profile is sealed for that merge.
     pub fn transfer(&self, id: &ProfileId, merge: MergeId) -> Option<ProfileTransfer> {
         let profile = self.profile(id).filter(|profile| is_sealed(profile, merge))?;
-        let lenders = profile.sealed_reservations().iter().filter_map(|unit| {
-            let TakeAccount::Global { account: id, .. } = unit.account else { return None };
-            Some((id, self.account(id).filter(|account| account.lends_to_merges())?.for_another_shard()))
-        });
-        Some(ProfileTransfer { accounts: lenders.collect(), ..ProfileTransfer::of(profile, self.subject(id).symbols) })
+        let transfer = ProfileTransfer::of(profile, self.subject(id).symbols);
+        let is_lender = |account| transfer.units.loans.iter().any(|loan| loan.account == account);
+
+        let mut accounts = Vec::new();
+        for loan in &transfer.units.loans {
+            if accounts.iter().all(|(known, _)| *known != loan.account) {
+                accounts.extend(self.account(loan.account).map(|lender| (loan.account, lender.for_another_shard())));
+            }
+        }
+
+        let mut lent = if accounts.is_empty() { LentTotals::default() } else { self.lent_in_merges() };
+        lent.accounts.retain(|(account, _)| is_lender(*account));
+        Some(ProfileTransfer { accounts, lent, ..transfer })
+    }
+
+    /// Returns the units of rolling caps that the shard has ever lent in merges. O(accounts).
+    pub fn lent_in_merges(&self) -> LentTotals {
+        let totals = self.accounts().map(|(id, account)| (id, account.lent_in_merges()));
+        LentTotals { generation: self.generation(), accounts: totals.filter(|(_, total)| *total > 0).collect() }
     }
 
     /// Returns the reservations of global caps that a sealed profile held.
     pub fn sealed(&self, tenant: &TenantId, customer: &CustomerId) -> &[Reservation] {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-        self.profile(&id).map_or(&[], Profile::sealed_reservations)
+        let units = self.profile(&id).and_then(Profile::merges).and_then(Merges::sealed);
+        units.map_or(&[], |units| &units.held)
     }
 
     /// Returns the unfinished merges, sorted by profile. O(unfinished merges).
@@ -264,23 +283,14 @@ impl<L: StateReader> Draft<'_, L> {
         if interactions.merges.is_open() {
             return Err(Refusal::Unmergeable(Unmergeable::Busy));
         }
-        let is_global = |held: &Reservation| matches!(held.account, TakeAccount::Global { .. });
-        let held = interactions.reservations.take(is_global);
-        for unit in &held {
-            let TakeAccount::Global { account, amount } = unit.account else { continue };
-            match self.account(account).filter(|account| account.lends_to_merges()) {
-                // Either `Receive` or `Reopen` follows, and books the borrower's side.
-                Some(lender) => drop(lender.lend(amount, &mut lender.for_another_shard())),
-                None => self.give_back(unit.account),
-            }
-        }
+        let units = self.give_up_units(interactions);
         let merged_before = interactions.merges.merged_before();
         let away = Away {
             merge: merge.merge,
             into: into.clone(),
             at: self.now(),
             merged_before,
-            leaving: Leaving::Sealed(held),
+            leaving: Leaving::Sealed(Box::new(units)),
         };
         interactions.merges.replace_away(Some(away), self.now());
         let no_names = Symbols::default();
@@ -319,7 +329,7 @@ impl<L: StateReader> Draft<'_, L> {
                 self.open_account(*id, terms.for_another_shard());
             }
         }
-        self.take_anew(profile, &transfer.held);
+        self.take_anew(profile, &transfer.units);
 
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         self.log(&id, RecordBody::Merge(from.clone()));
@@ -404,13 +414,9 @@ impl<L: StateReader> Draft<'_, L> {
 
     fn reopen(&mut self, profile: &mut Profile) {
         let interactions = profile.interactions.get_or_insert_default();
-        let mut held = Vec::new();
-        interactions.merges.change(|known| {
-            if let Some(Away { leaving: Leaving::Sealed(of), .. }) = known.away.take() {
-                held = of;
-            }
-        });
-        self.take_anew(profile, &held);
+        let units = interactions.merges.sealed().cloned().unwrap_or_default();
+        interactions.merges.change(|known| known.away = None);
+        self.take_anew(profile, &units);
     }
 
     /// Moves an arrival from state `from` to state `to`, or removes it if `to` is `None`.
@@ -427,24 +433,68 @@ impl<L: StateReader> Draft<'_, L> {
         });
     }
 
-    /// Reserves again the units of global caps (`held`) that a profile gave up when its merge began. A lent unit comes
-    /// with its reservation. Any other reservation counts as expired if this shard has no free unit.
-    fn take_anew(&mut self, profile: &mut Profile, held: &[Reservation]) {
+    /// Lends the units of a profile's holds, and those of its orders that are inside a rolling window. Releases its other
+    /// reservations of global caps. Either `Receive` or `Reopen` follows, and books the borrower's side.
+    fn give_up_units(&mut self, history: &mut InteractionHistory) -> SealedUnits {
+        let held = history.reservations.take(|held| matches!(held.account, TakeAccount::Global { .. }));
+        let mut loans = Vec::new();
+        for unit in &held {
+            if self.is_for_redemptions(unit.account) {
+                loans.extend(self.lend(unit.account, None));
+            } else {
+                self.give_back(unit.account);
+            }
+        }
+
+        let spent = history.orders.iter().flat_map(|order| order.units).filter(|unit| unit.state == UnitState::Taken);
+        loans.extend(spent.filter_map(|unit| self.lend(unit.account, Some(unit.at))));
+        SealedUnits { held, loans }
+    }
+
+    fn is_for_redemptions(&mut self, unit: TakeAccount) -> bool {
+        let TakeAccount::Global { account, .. } = unit else { return false };
+        self.account(account).is_some_and(|account| account.kind() == UnitKind::Redemption)
+    }
+
+    fn lend(&mut self, unit: TakeAccount, spent_at: Option<Timestamp>) -> Option<Loan> {
+        let TakeAccount::Global { account, amount } = unit else { return None };
+        let amount = self.account(account)?.lend_to_merge(amount, spent_at);
+        (amount > 0).then_some(Loan { account, amount, spent_at })
+    }
+
+    /// Takes again the `units` that a profile gave up when its merge began.
+    fn take_anew(&mut self, profile: &mut Profile, units: &SealedUnits) {
+        for loan in &units.loans {
+            if let Some(borrower) = self.account(loan.account) {
+                borrower.borrow_from_merge(loan.amount, loan.spent_at);
+            }
+        }
+
+        self.reserve_again(profile, &units.held);
+
+        // A hold or a window may have ended during the merge.
+        let now = self.now();
+        for loan in &units.loans {
+            if let Some(borrower) = self.account(loan.account) {
+                borrower.advance_time(now);
+            }
+        }
+    }
+
+    /// Renews the reservations of a sealed profile. One counts as expired if this shard has no free unit for it.
+    fn reserve_again(&mut self, profile: &mut Profile, held: &[Reservation]) {
         for unit in held {
             let TakeAccount::Global { account, amount } = unit.account else { continue };
             let now = self.now();
             let can_hold = profile.interactions.as_ref().is_none_or(|interactions| interactions.can_hold());
             let is_wanted = now < unit.expires_at && can_hold;
-            let is_taken = self.account(account).is_some_and(|account| {
-                if !account.lends_to_merges() {
-                    return is_wanted && account.reserve(amount, now);
-                }
-                account.borrow_reserved(amount);
-                if !is_wanted {
-                    account.release(amount, now);
-                }
-                is_wanted
-            });
+            let is_hold = self.is_for_redemptions(unit.account);
+            let account = self.account(account).filter(|_| is_wanted);
+            let is_taken =
+                account.is_some_and(
+                    |account| if is_hold { account.resume_hold(amount) } else { account.reserve(amount, now) },
+                );
+
             let interactions = profile.interactions.get_or_insert_default();
             if is_taken {
                 interactions.reservations.insert(*unit);

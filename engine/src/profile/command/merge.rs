@@ -3,11 +3,12 @@
 use bincode::{Decode, Encode};
 
 use crate::budget::escrow::EscrowAccount;
+use crate::budget::loans::LentTotals;
 use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, OptOut, SchemaKey, TenantId};
-use crate::profile::state::merges::{Arrival, LoggedId, MergeId};
+use crate::profile::state::merges::{Arrival, LoggedId, MergeId, SealedUnits};
 use crate::profile::state::suppression::ErasedOrder;
-use crate::profile::state::{Exposure, InteractionHistory, Reservation};
+use crate::profile::state::{Exposure, InteractionHistory};
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -90,9 +91,11 @@ pub struct ProfileTransfer {
     pub exposures: Box<[Exposure]>,
     /// The interaction history, without the records of merges.
     pub interactions: Option<Box<InteractionHistory>>,
-    /// The reservations of global caps that the profile held when the merge began.
-    pub held: Vec<Reservation>,
-    /// The terms of the accounts that have lent units for `held`, in case the target's shard does not know them.
+    /// The units of global caps that the profile had when the merge began.
+    pub units: SealedUnits,
+    /// The totals that the ledger must have before the target borrows `units`.
+    pub lent: LentTotals,
+    /// The terms of the accounts that have lent `units`, in case the target's shard does not know them.
     pub accounts: Vec<(AccountId, EscrowAccount)>,
     /// The profile's [former ids](crate::profile::state::merges::Merges::former_ids).
     pub former_ids: Vec<LoggedId>,

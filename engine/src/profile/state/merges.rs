@@ -4,6 +4,7 @@ use bincode::de::Decoder;
 use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
+use crate::budget::loans::Loan;
 use crate::keys::{CustomerId, OptOut};
 use crate::limits::{ERASED_ORDERS_PER_PROFILE, MERGED_IDS_MAX, MERGED_MS, MERGES_PER_PROFILE};
 use crate::profile::command::trust::Trust;
@@ -84,12 +85,20 @@ impl EndedLink {
     }
 }
 
+/// The units of global caps that a sealed profile gave up, so that they can be taken again.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct SealedUnits {
+    /// The profile's reservations.
+    pub held: Vec<Reservation>,
+    /// The units that travel with the profile.
+    pub loans: Vec<Loan>,
+}
+
 /// The progress of a merge at its source.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Leaving {
-    /// The merge is in progress, and the source profile refuses calls. Holds the reservations of global caps that the
-    /// source gave up, so that they can be taken again.
-    Sealed(Vec<Reservation>),
+    /// The merge is in progress, and the source profile refuses calls.
+    Sealed(Box<SealedUnits>),
     /// The merge is complete, and the source's id leads to the target until this time. Only a visitor's link expires.
     /// Also holds the source's opt-outs, for when the link ends.
     Gone(Timestamp, Vec<OptOut>),
@@ -204,6 +213,19 @@ impl Merges {
         self.away().map(|away| away.merged_before).or(earlier).unwrap_or(Timestamp(0))
     }
 
+    /// Returns the units that the profile gave up; `None` unless it is sealed.
+    pub fn sealed(&self) -> Option<&SealedUnits> {
+        if let Leaving::Sealed(units) = &self.away()?.leaving { Some(units) } else { None }
+    }
+
+    /// Drops the loans of a sealed profile, because another shard may have borrowed them already.
+    pub(crate) fn forfeit_loans(&mut self) {
+        let away = self.0.as_mut().and_then(|known| known.away.as_mut());
+        if let Some(Away { leaving: Leaving::Sealed(units), .. }) = away {
+            units.loans.clear();
+        }
+    }
+
     /// Returns the profile's aliases, and the other ids that were merged into it in the last 30 days or are being merged.
     pub fn arrivals(&self) -> &[Arrival] {
         self.0.as_ref().map_or(&[], |known| &known.arrivals)
@@ -295,7 +317,11 @@ impl Merges {
         let away = self.away().map_or(0, |away| {
             away.into.0.len()
                 + match &away.leaving {
-                    Leaving::Sealed(held) => size_of_val(held.as_slice()),
+                    Leaving::Sealed(units) => {
+                        size_of::<SealedUnits>()
+                            + size_of_val(units.held.as_slice())
+                            + size_of_val(units.loans.as_slice())
+                    }
                     Leaving::Gone(_, opt_outs) => size_of_val(opt_outs.as_slice()),
                     Leaving::Unlinked { .. } => 0,
                 }
@@ -329,11 +355,6 @@ impl Profile {
     /// Returns the merge that moved this profile into another, or is about to.
     pub(crate) fn away(&self) -> Option<&Away> {
         self.merges()?.away()
-    }
-
-    /// Returns the reservations of global caps that the profile held when it was sealed; empty if it is not sealed.
-    pub(crate) fn sealed_reservations(&self) -> &[Reservation] {
-        if let Some(Away { leaving: Leaving::Sealed(held), .. }) = self.away() { held } else { &[] }
     }
 
     /// Returns true if the profile is part of an unfinished merge.

@@ -122,6 +122,11 @@ impl ShardState {
         let mut borrowers: BTreeMap<AccountId, EscrowAccount> =
             self.accounts().map(|(id, account)| (id, account.for_another_shard())).collect_by_insert();
         part.change_holders(|history| {
+            // The units of a sealed profile are lent already.
+            if history.merges.sealed().is_some() {
+                return;
+            }
+
             for held in history.reservations.iter_mut() {
                 if let TakeAccount::Global { account: id, amount } = &mut held.account
                     && let (Some(mut lender), Some(borrower)) = (self.account(*id).cloned(), borrowers.get_mut(id))
@@ -195,6 +200,7 @@ impl ShardState {
     /// and a release or a refund returns none.
     pub(crate) fn forfeit_units(&mut self) {
         self.change_holders(|history| {
+            history.merges.forfeit_loans();
             for held in history.reservations.iter_mut() {
                 if let TakeAccount::Global { amount, .. } = &mut held.account {
                     *amount = 0;

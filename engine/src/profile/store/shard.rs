@@ -508,15 +508,13 @@ impl ShardState {
         }
     }
 
-    /// Applies `change`, which must not alter expiry times, to each history with reservations or orders. O(profiles).
+    /// Applies `change`, which must not alter expiry times, to each history with reservations, orders or loans. O(profiles).
     pub(crate) fn change_holders(&mut self, mut change: impl FnMut(&mut InteractionHistory)) {
         for chunk in self.chunks.values_mut() {
             let holds = |entry: &Entry| {
-                entry
-                    .profile
-                    .interactions
-                    .as_ref()
-                    .is_some_and(|of| !of.reservations.is_empty() || !of.orders.is_empty())
+                entry.profile.interactions.as_ref().is_some_and(|of| {
+                    !of.reservations.is_empty() || !of.orders.is_empty() || of.merges.sealed().is_some()
+                })
             };
             if !chunk.table.iter().any(|entry| holds(entry)) {
                 continue;

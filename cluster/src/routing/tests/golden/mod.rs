@@ -401,7 +401,7 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         limit: 100,
         pool: -1,
         pacer: None,
-        totals: [(ShardId(5), Totals { granted: 10, returned: 1, minted: 5, lent: -2 })].into(),
+        totals: [(ShardId(5), Totals { granted: 10, returned: 1, minted: 5, lent: -2, lent_in_merges: 3 })].into(),
         reports: [(ShardId(5), report())].into(),
         numbers: Default::default(),
     };
@@ -454,7 +454,12 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         of_shard(ShardAnswer::Names(vec!["age".to_owned()])),
         of_shard(ShardAnswer::Survey(Survey::unanswered(1))),
         of_shard(ShardAnswer::Usage(Default::default(), 9)),
-        of_shard(ShardAnswer::Handover(Box::new(HandoverProgress { generation: 1, epoch: 4, part: None }))),
+        of_shard(ShardAnswer::Handover(Box::new(HandoverProgress {
+            generation: 1,
+            epoch: 4,
+            part: None,
+            lent: Default::default(),
+        }))),
         of_shard(ShardAnswer::Evidence(Vec::new())),
         of_shard(ShardAnswer::Erasures(
             vec![Erasure { digest: 9, at: Timestamp(1), tenant: tenant(), is_visitor: true }],

@@ -64,6 +64,7 @@ pub(super) fn name(message: &Message) -> &'static str {
             MetaRequest::Holdings => "holdings",
             MetaRequest::Spending(_) => "spending",
             MetaRequest::Handover(..) => "map step",
+            MetaRequest::Lend(..) => "loans",
             MetaRequest::Over(_) => "over",
             MetaRequest::Recover(_) => "new generation",
         },

@@ -3,6 +3,7 @@
 
 mod any_order;
 mod cases;
+mod loans;
 mod one_person;
 
 use proptest::prelude::*;
