@@ -8,7 +8,7 @@ use crate::time::{DAY_MS, SECOND_MS};
 pub const RETENTION_MS: i64 = 400 * DAY_MS;
 /// Default and maximum of the quota `factBytes`: the size of one profile's facts and metrics, in bytes.
 pub const FACT_BYTES_MAX: u32 = 4 << 20;
-/// Size of a profile's facts, in bytes, up to which it takes the refunds of servers, whatever the quota.
+/// Size of a profile's facts, in bytes, up to which it takes the refunds of servers and reserved outcomes, whatever the quota.
 pub const FACT_BYTES_WITH_REFUNDS: usize = 5 << 20;
 /// Bytes beyond the quota for further reports of known orders. One tracking message can become several reports.
 pub const KNOWN_ORDER_BYTES: usize = 64 << 10;

@@ -49,6 +49,14 @@ struct Report {
     _pending: Pending,
 }
 
+/// The result of sending reports to their shards.
+struct Delivery {
+    /// False if a further retry may help.
+    is_settled: bool,
+    /// The reports that a full profile or quota has refused.
+    without_room: Vec<Report>,
+}
+
 impl Visit {
     /// Decrypts an event token of this site. An invalid token returns `None`, and is counted as an ignored outcome.
     pub(super) fn open(&self, token: &str) -> Option<EventToken> {
@@ -82,7 +90,7 @@ impl Visit {
 
         let app = Arc::clone(&ctx.app);
         let Some(place) = app.fairness.admit_retries(ctx.tenant()) else {
-            return Box::pin(deliver(&app, reports, ctx.deadline)).await;
+            return self.finish(Box::pin(deliver(&app, reports, ctx.deadline)).await);
         };
 
         // The task also outlives a page that closes its connection.
@@ -90,7 +98,17 @@ impl Visit {
             let _place = place;
             deliver(&app, reports, Instant::now() + OUTCOME_PATIENCE).await
         });
-        matches!(timeout_at(ctx.deadline, delivery).await, Ok(Ok(true)))
+        let Ok(Ok(delivery)) = timeout_at(ctx.deadline, delivery).await else { return false };
+        self.finish(delivery)
+    }
+
+    /// Logs the outcomes that had no room, because a pixel cannot show an error. Returns true if no retry would help.
+    fn finish(&self, delivery: Delivery) -> bool {
+        for report in delivery.without_room {
+            let ignored = Ignored { uncounted: Some(Uncounted::Ignored), limit: None, ..report.described };
+            self.log_ignored(ignored, (&report.request.customer.0, report.key.key));
+        }
+        delivery.is_settled
     }
 
     /// Returns one report for each offer in a notice, or none if the outcome must be ignored.
@@ -194,9 +212,10 @@ impl Visit {
     }
 }
 
-/// Sends each report to its shard, and retries until `until`. Returns false if a further retry may help.
-async fn deliver(app: &App, reports: Vec<Report>, until: Instant) -> bool {
+/// Sends each report to its shard, and retries until `until`.
+async fn deliver(app: &App, reports: Vec<Report>, until: Instant) -> Delivery {
     let mut is_settled = true;
+    let mut without_room = Vec::new();
     for report in reports {
         let result = loop {
             match send(app, &report, until.min(Instant::now() + app.config.request_timeout)).await {
@@ -218,10 +237,13 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant) -> bool {
                     let error = for_operator(&error);
                     tracing::warn!(%tenant, %error, "outcomes from a site could not be stored and are lost");
                 }
+                if !error.retryable() && matches!(error, Error::ProfileFull | Error::QuotaExceeded(_)) {
+                    without_room.push(report);
+                }
             }
         }
     }
-    is_settled
+    Delivery { is_settled, without_room }
 }
 
 async fn send(

@@ -55,7 +55,7 @@ fn verdict(reply: &Reply) -> Verdict {
 /// Returns true if a full profile has refused a step that it may refuse.
 fn lacks_room(step: &Step, refusal: &str) -> bool {
     let must_fit = match step.entry.fact {
-        Fact::Refund { .. } | Fact::CodeRefund { .. } => step.route != Route::History,
+        Fact::Refund { .. } | Fact::CodeRefund { .. } => true,
         fact => matches!(fact, Fact::OptOut { .. } | Fact::OptIn { .. } | Fact::Erasure),
     };
     refusal.contains(NO_ROOM) && !must_fit

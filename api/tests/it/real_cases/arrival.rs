@@ -37,6 +37,7 @@ async fn a_value_takes_the_currency_of_an_unnamed_decision_on_every_route_and_in
         hold_out(&shop, percent).await;
         decide_in_yen(&shop).await;
 
+        shop.put("settings", json!({"purchaseEvents": ["buy"]})).await;
         shop.report("respond", outcome("a", 8_000)).await;
         shop.report("events", event("b", 4_000)).await;
         complete_order(&shop, "ann", json!({"total": 2_000, "products": [{"sku": "A"}]})).await;
@@ -128,15 +129,14 @@ async fn a_product_of_an_uncapped_proposition_converts_if_the_tenant_keeps_propo
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shops_own_event_completes_a_redemption_until_a_known_purchase_gives_the_total() {
+async fn a_shops_own_purchase_event_completes_a_redemption() {
     let shop = Shop::open().await;
+    shop.put("settings", json!({"purchaseEvents": ["buy"]})).await;
     let pool = json!({"name": "Sale", "offerId": "a", "kind": "shared", "code": "SALE", "terms": {"percent": 20}});
     shop.post("code-pools", pool).await;
     shop.post("redemptions/redeem", json!({"customerId": "ann", "code": "SALE", "cartId": "1", "orderId": "1"})).await;
 
-    for (name, value, expected) in
-        [("begin_checkout", 120, [0, 0, 0]), ("buy", 90, [0, 1, 90]), ("purchase", 80, [0, 1, 80])]
-    {
+    for (name, value, expected) in [("begin_checkout", 120, [0, 0, 0]), ("buy", 90, [0, 1, 90])] {
         shop.report("events", with(event("1", value), json!({"type": name}))).await;
         assert_eq!(sums(&shop).await, expected, "{name}");
     }

@@ -134,9 +134,9 @@ async fn a_profile_with_megabytes_of_history_can_be_merged() {
     let has_text = json!({"conditions": [{"field": "properties.text", "operator": "neq", "value": ""}]});
     shop.post("behavioral-metrics", json!({"name": "visits", "events": ["visit"], "filters": has_text})).await;
 
-    let large = with(visit(json!({"text": "x".repeat(8_000)})), json!({"customerId": "guest"}));
+    let large = with(visit(json!({"text": "x".repeat(8_000)})), json!({"customerId": "lead"}));
     in_batches((0..250).map(|_| shop.report("events", large.clone()))).await;
-    shop.post("profiles/ann/merge", json!({"from": "guest"})).await;
+    shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
     assert_eq!(metrics(&shop).await["visits"], 250);
 }
 
@@ -153,6 +153,9 @@ async fn a_profile_above_a_lowered_quota_takes_only_repeats_refunds_opt_outs_and
     shop.report("respond", outcome("1", 80)).await;
     shop.report("respond", outcome("1", -30)).await;
     assert_eq!(sums(&shop).await, [1, 1, 50]);
+
+    import(&shop, &[with(line("1", -5), json!({"refundId": "r"}))]).await;
+    assert_eq!(metrics(&shop).await["spent"], 45);
 
     shop.report("respond", json!({"customerId": "ann", "offerId": "A", "outcome": "opt_out"})).await;
     assert_eq!(names(&shop.recommend("ann").await), NOTHING);
@@ -437,5 +440,47 @@ async fn a_cap_that_is_added_later_counts_no_withheld_outcome() {
         import(&shop, &[with(line("1", 80), json!({"withheld": withheld}))]).await;
         shop.put("offers/a", json!({"caps": [cap("profile", 1)]})).await;
         assert_eq!(names(&shop.simulate("ann").await).len(), offers);
+    }
+}
+
+async fn shop_with_dollars(rate: f64) -> Shop {
+    let shop = shop(json!([])).await;
+    shop.put("settings", json!({"reportingCurrency": "EUR", "exchangeRates": {"USD": rate}})).await;
+    shop
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_in_the_wrong_currency_can_be_sent_again_and_cannot_be_imported() {
+    let shop = shop_with_dollars(0.5).await;
+    let refund = |currency: &str, id: &str| json!({"currency": currency, "refundId": id});
+    for id in ["r", "never corrected"] {
+        shop.report("events", with(event("1", -30), refund("EUR", id))).await;
+    }
+    shop.report("respond", with(outcome("1", 100), json!({"currency": "USD"}))).await;
+
+    let answer = shop.report("events", with(event("1", -60), refund("USD", "r"))).await;
+    assert_ne!(answer["repeat"], true);
+    assert_eq!(metrics(&shop).await["spent"], 20);
+
+    let file = json!({"history": [with(line("1", -20), refund("EUR", "s"))]});
+    let reply = shop.node.call("POST", "/api/v1/import", &file.to_string()).await;
+    assert!(reply.status.is_client_error() && reply.json().to_string().contains("must be USD"), "{}", reply.json());
+
+    let new = shop_with_dollars(0.5).await;
+    import(&new, &export(&shop).await).await;
+    assert_eq!(metrics(&new).await["spent"], 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeat_of_a_moved_order_keeps_its_exchange_rate() {
+    let order = with(outcome("1", 100), json!({"currency": "USD"}));
+    let old = shop_with_dollars(0.5).await;
+    old.report("respond", order.clone()).await;
+
+    for rate in [0.1, 0.9] {
+        let new = shop_with_dollars(rate).await;
+        import(&new, &export(&old).await).await;
+        new.report("respond", order.clone()).await;
+        assert_eq!(metrics(&new).await["spent"], 50, "{rate}");
     }
 }

@@ -142,7 +142,7 @@ async fn equal_refunds_add_up_unless_they_share_an_id_or_a_key_and_never_exceed_
         shop.report(route, body("1", -10)).await;
         shop.report(route, body("1", -10)).await;
         assert_eq!(metrics(&shop).await["spent"], 30, "{route}");
-        assert_eq!(revenue(&shop).await, 30);
+        assert_eq!(revenue(&shop).await, if route == "respond" { 30 } else { 0 });
 
         let named = with(body("1", -5), json!({"refundId": "re_1"}));
         shop.report(route, named.clone()).await;

@@ -390,3 +390,19 @@ async fn a_refund_lowers_the_experiment_of_a_dropped_visitor() {
         assert_eq!(results["arms"]["treatment"]["revenue"], revenue);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_full_profile_counts_a_reserved_impression_and_reports_other_outcomes_as_ignored() {
+    let shop = open(json!([{"scope": "profile", "limit": 1}]), json!({})).await;
+    let ad = shop.ads("eve", json!({})).await[0].take();
+    shop.set_quotas(json!({"factBytes": 1})).await;
+
+    for pixel in ["impressionUrl", "clickUrl"] {
+        shop.get(ad[pixel].as_str().unwrap()).await;
+    }
+    assert_eq!(shop.history("visitor:23:eve").await, (1, Vec::new()));
+
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let report = shop.node.ok("GET", "/api/v1/reports?groupBy=day", "").await;
+    assert_eq!(report["items"][0]["notCounted"]["ignored"], 1, "{report}");
+}

@@ -1,12 +1,13 @@
 //! The quota `factBytes`. A full profile refuses further facts, and never forgets one to make room (docs/adr/0079).
 
-use crate::catalog::outcomes::REDEMPTION;
+use crate::catalog::outcomes::{IMPRESSION, REDEMPTION};
 use crate::limits::{ERASED_ORDERS_PER_PROFILE, FACT_BYTES_WITH_REFUNDS, KNOWN_ORDER_BYTES, PAGE_ORDERS_PER_PROFILE};
 use crate::profile::apply::Refusal;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::usage::Priority;
-use crate::profile::command::ShardOp;
 use crate::profile::command::trust::Trust;
+use crate::profile::command::{CountEvent, Respond, ShardOp};
+use crate::profile::ledger::facts::Order;
 use crate::profile::state::Profile;
 use crate::profile::store::access::StateReader;
 
@@ -23,10 +24,20 @@ pub(super) enum Write {
     KnownOrder,
     /// A refund, or the outcome that comes with an opt-out.
     Reversal,
+    /// An outcome of a proposition with a reservation. If it were refused, a strict cap would give its unit out again.
+    Reserved,
 }
 
 impl Write {
     fn of(op: &ShardOp, stored: Option<&Profile>) -> Self {
+        if let ShardOp::Past(past) = op {
+            let are_refunds = past.records.iter().all(|record| record.order.as_deref().is_some_and(Order::is_refund));
+            return if are_refunds { Write::Reversal } else { Write::Import };
+        }
+        if matches!(op, ShardOp::Respond(respond) if stored.is_some_and(|stored| stored.awaits(respond))) {
+            return Write::Reserved;
+        }
+
         let is_redemption = matches!(op, ShardOp::Respond(respond) if respond.outcome == REDEMPTION);
         match op.order() {
             Some(order) if order.is_refund() => Write::Reversal,
@@ -34,21 +45,27 @@ impl Write {
                 Write::KnownOrder
             }
             None if matches!(op, ShardOp::Take(_) | ShardOp::Hold(_)) => Write::Decision,
-            None if matches!(op, ShardOp::Past(_)) => Write::Import,
             Some(_) | None => Write::Report,
         }
     }
 
-    /// Returns the size in bytes to which the write may grow a profile's facts. Web pages get half of the `quota`.
-    pub(super) fn limit(self, quota: u32, trust: Trust) -> usize {
+    /// Returns the size in bytes to which the write may grow the facts of `profile`.
+    pub(super) fn limit(self, quota: u32, trust: Trust, profile: &Profile) -> usize {
         let has_key = trust == Trust::Key;
-        let share = if has_key { quota } else { quota / 2 } as usize;
+        let share = match trust {
+            Trust::Key => quota,
+            // A stranger who claims a customer's id must leave room for the customer's own pages.
+            Trust::Anonymous(_) if profile.visitor.is_none() => quota / 4,
+            Trust::Token(_) | Trust::Anonymous(_) => quota / 2,
+        } as usize;
+
         match self {
             Write::Import => share / 8 * 5,
             Write::Decision => share / 4 * 3,
             Write::Report => share,
             Write::KnownOrder if has_key => share + KNOWN_ORDER_BYTES,
             Write::Reversal if has_key => FACT_BYTES_WITH_REFUNDS,
+            Write::Reserved => FACT_BYTES_WITH_REFUNDS,
             Write::KnownOrder | Write::Reversal => share + share / 4,
         }
     }
@@ -57,7 +74,7 @@ impl Write {
 impl<L: StateReader> Draft<'_, L> {
     /// Returns true if the profile's facts are within the caller's limit for this kind of write.
     pub(super) fn has_room(&self, profile: &Profile, write: Write) -> bool {
-        profile.fact_weight() <= write.limit(self.fact_bytes, self.trust)
+        profile.fact_weight() <= write.limit(self.fact_bytes, self.trust, profile)
     }
 
     /// Refuses a command that has grown its profile's facts beyond the caller's limit. Opt-outs always pass.
@@ -66,7 +83,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         // An erasure must be able to keep the hash of each order. Pages get few, because some calls read all orders.
         let orders_max = if self.trust == Trust::Key { ERASED_ORDERS_PER_PROFILE } else { PAGE_ORDERS_PER_PROFILE };
-        let half = Write::Report.limit(self.fact_bytes, self.trust) / 2;
+        let half = Write::Report.limit(self.fact_bytes, self.trust, profile) / 2;
         if profile.order_count() < orders_max && profile.fact_weight() <= half {
             return Ok(());
         }
@@ -93,6 +110,21 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl Profile {
+    /// Returns true if the outcome uses up a reservation or a policy hold. Any outcome of a proposition implies its impression.
+    fn awaits(&self, respond: &Respond) -> bool {
+        let Some(history) = &self.interactions else { return false };
+        let is_named = |decision, rank| respond.proposition == Some((decision, rank));
+        let event =
+            if respond.outcome == IMPRESSION { CountEvent::Impression } else { CountEvent::Outcome(respond.outcome) };
+
+        let mut of_offer = history.reservations.iter().filter(|held| held.offer == respond.offer);
+        let has_unit = of_offer.any(|held| match is_named(held.decision, held.rank) {
+            true => [event, CountEvent::Impression].contains(&held.count_on),
+            false => respond.proposition.is_none() && held.count_on == event,
+        });
+        has_unit || history.policy_holds.iter().any(|hold| is_named(hold.decision, hold.rank))
+    }
+
     /// Returns the size of the events without an order and of the metrics, in bytes.
     fn event_weight(&self) -> usize {
         self.interactions.as_ref().map_or(0, |history| history.events.weight() + history.metrics.weight())

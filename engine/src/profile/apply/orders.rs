@@ -62,9 +62,16 @@ impl<L: StateReader> Draft<'_, L> {
         check_fit(&before, fact)?;
 
         after.promise = after.promise.or_else(|| order.promise.clone());
-        after.add(fact.clone());
+        after.forget_misfit(fact);
+        let is_known_refund =
+            after.facts.iter().any(|known| known.refund_id() == fact.refund_id() && known.source >= fact.source);
+        after.add(before.at_imported_rate(fact.clone()));
         after.units.extend(cost.units);
         cost.withheld.into_iter().for_each(|candidate| after.add_withheld(candidate));
+
+        if !fact.is_live() {
+            check_imported_refunds(&after)?;
+        }
 
         let is_crowded = after.facts.iter().filter(|known| known.source == fact.source).count() > FACTS_PER_ORDER;
         if is_crowded && after.facts.len() > before.facts.len() {
@@ -86,7 +93,7 @@ impl<L: StateReader> Draft<'_, L> {
             self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);
         }
 
-        let answer = answer_to(fact, &before, &after);
+        let answer = answer_to(fact, is_known_refund, &before, &after);
         let spend = Vec::from_iter(fact.claim.map(|claim| (claim, cost.spend)));
         let recorded = self.store_order(id, profile, (before, after), spend);
 
@@ -426,14 +433,23 @@ fn check_fit(order: &OrderFacts, fact: &Fact) -> Result<(), OrderError> {
     if is_item { Err(OrderError::OtherValue) } else { Ok(()) }
 }
 
+/// Refuses an imported refund in another currency than its order, whichever of the two lines comes first.
+fn check_imported_refunds(order: &OrderFacts) -> Result<(), OrderError> {
+    let refunds = order.facts.iter().filter(|fact| !fact.is_live() && fact.refund_id().is_some());
+    let mut errors = refunds.filter_map(|refund| order.balance().requested(refund).err());
+    errors.find(|error| matches!(error, OrderError::OtherCurrency(_))).map_or(Ok(()), Err)
+}
+
 /// Returns the flags for the sender of a refund. A refund that waits for its order is no repeat.
-fn answer_to(fact: &Fact, before: &OrderFacts, after: &OrderFacts) -> Responded {
-    let Some(refund) = fact.refund_id() else { return Responded::default() };
+fn answer_to(fact: &Fact, is_known: bool, before: &OrderFacts, after: &OrderFacts) -> Responded {
+    if fact.refund_id().is_none() {
+        return Responded::default();
+    }
     if after.is_redemption() {
         return Responded { repeat: before.is_undone(), ..Responded::default() };
     }
 
-    if before.facts.iter().any(|known| known.refund_id() == Some(refund) && known.source >= fact.source) {
+    if is_known {
         return Responded { repeat: true, ..Responded::default() };
     }
 

@@ -293,7 +293,8 @@ impl Allowance<'_> {
         now: Timestamp,
     ) -> Result<(), Refusal> {
         let profile = reader.profile(id);
-        let is_full = |profile: &Profile| profile.fact_weight() > Write::Decision.limit(self.quotas.fact_bytes, trust);
+        let is_full =
+            |profile: &Profile| profile.fact_weight() > Write::Decision.limit(self.quotas.fact_bytes, trust, profile);
 
         // The stored profile may still have facts that have expired since its last command.
         if profile.is_some_and(is_full) && is_full(&Draft::new(&reader, now).open_profile(id)) {

@@ -105,6 +105,28 @@ impl OrderFacts {
         Balance::of(self.facts.iter())
     }
 
+    /// Removes an earlier version of `refund` that has turned out not to fit the order, so that its sender can correct it.
+    pub(crate) fn forget_misfit(&mut self, refund: &Fact) {
+        let Some(id) = refund.refund_id() else { return };
+        let is_misfit = |known: &Fact| {
+            known.refund_id() == Some(id) && known.source == refund.source && self.balance().rejects(known)
+        };
+        if let Some(place) = self.facts.iter().position(is_misfit) {
+            self.facts.remove(place);
+        }
+    }
+
+    /// Gives a live report the converted value of the imported one that it repeats, so that a new rate does not change the order.
+    pub(crate) fn at_imported_rate(&self, mut report: Fact) -> Fact {
+        let Some(sent) = report.message.amount.filter(|_| report.is_live()) else { return report };
+        let mut imported = self.reports().filter(|known| !known.is_live()).filter_map(|known| known.message.amount);
+        if let Some(known) = imported.find(|known| (known.original, known.currency) == (sent.original, sent.currency)) {
+            report.message.amount = Some(known);
+            report.feeds.iter_mut().filter(|feed| feed.is_value).for_each(|feed| feed.number = known.value);
+        }
+        report
+    }
+
     /// Returns the reports and refunds from which an import, which trusts all of its lines alike, gets the same counts.
     pub fn for_export(&self) -> Vec<Fact> {
         // An imported refund would undo the redemptions of all merged profiles.
@@ -124,9 +146,7 @@ impl OrderFacts {
             })
         };
         let is_ignored = |fact: &Fact| {
-            fact.refund_id().is_some()
-                && fact.source.is_page()
-                && (balance.reports.is_empty() || balance.is_confirmed())
+            fact.refund_id().is_some() && (balance.rejects(fact) || fact.source.is_page() && balance.reports.is_empty())
         };
 
         let mut facts = self.facts.clone();
@@ -144,6 +164,10 @@ impl OrderFacts {
         {
             if amount.value > total.value {
                 *amount = total;
+            } else if amount.value.0 > 0 && amount.currency != total.currency {
+                // An import takes the order's currency from the earliest line.
+                *amount =
+                    Amount { value: amount.value, original: total.original.share(amount.value, total.value), ..total };
             }
         }
         facts
@@ -261,6 +285,11 @@ impl<'a> Balance<'a> {
     /// Returns true if a server or an import has reported the order. Anybody may have invented the other orders.
     pub(crate) fn is_confirmed(&self) -> bool {
         self.reports.iter().any(|report| !report.source.is_page())
+    }
+
+    /// Returns true if `refund` does not fit the order as a server or an import has reported it.
+    fn rejects(&self, refund: &Fact) -> bool {
+        self.is_confirmed() && self.requested(refund).is_err()
     }
 
     /// Returns true if `refund` has lowered or canceled the order.

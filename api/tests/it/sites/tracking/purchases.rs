@@ -96,3 +96,22 @@ async fn a_dropped_day_leaves_an_experiment_even_after_its_visitor_has_expired()
     assert!(export["experiments"][0].is_null(), "{export}");
     check().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_export_gives_a_pages_total_in_the_currency_that_the_server_reported() {
+    let shop = Shop::tracking(json!([])).await;
+    shop.set("settings", json!({"reportingCurrency": "EUR", "exchangeRates": {"USD": 0.5}})).await;
+    let token = shop.token("Web", json!({})).await;
+    let total = |total: u32, currency: &str| json!({"order_id": 7, "total": total, "currency": currency});
+    assert_eq!(shop.as_page(&[track(&token, "Order Completed", total(1, "USD"))]).await, ALL_ACCEPTED);
+    assert_eq!(shop.as_server(&[track("ann", "purchase", total(100, "EUR"))]).await, ALL_ACCEPTED);
+
+    let mut page = shop.node.ok("GET", "/api/v1/profiles?history=true", "").await;
+    while page["items"][0].is_null() {
+        let path = format!("/api/v1/profiles?history=true&cursor={}", page["nextCursor"].as_str().unwrap());
+        page = shop.node.ok("GET", &path, "").await;
+    }
+    let amounts =
+        page["items"][0]["history"].as_array().unwrap().iter().map(|line| json!([line["value"], line["currency"]]));
+    assert_eq!(Value::from_iter(amounts), json!([[0.5, "EUR"], [100, "EUR"]]));
+}
