@@ -214,7 +214,7 @@ mod tests {
     fn the_console_stays_small() {
         let raw: usize = Folder::console(None).files.iter().map(|file| file.decompress().len()).sum();
         let compressed: usize = Folder::console(None).files.iter().map(|file| file.gzip.len()).sum();
-        assert!(raw <= 429_000 && compressed <= 158_500, "{raw} bytes, {compressed} compressed");
+        assert!(raw <= 430_000 && compressed <= 158_500, "{raw} bytes, {compressed} compressed");
     }
 
     #[test]

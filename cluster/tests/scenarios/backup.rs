@@ -408,6 +408,7 @@ async fn an_erasure_covers_a_former_alias_that_was_merged_again() {
     run_steps(node, [source, target], &["Pa", "Ma"]).await;
     sleep(Duration::from_secs(10)).await;
     let as_alias = node.time().unwrap();
+    sleep(Duration::from_millis(2)).await;
     run_steps(node, [source, 9_999], &["Ua", "Ma", "Ua"]).await;
     erase(node, target).await;
 
