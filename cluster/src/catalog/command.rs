@@ -246,7 +246,7 @@ mod tests {
                     },
                     None,
                 )]),
-                &[2, 1, 1, 2, 3, 100, 0, 2, 1, 0, 1, 0, 0],
+                &[2, 1, 1, 2, 3, 100, 0, 2, 1, 0, 1, 0, 0, 0],
             ),
             (
                 MetaOp::Settle { generation: 0, shard: ShardId(5), reports: vec![report] },

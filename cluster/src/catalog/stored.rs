@@ -220,7 +220,7 @@ mod tests {
         let found: String = pieces[1].iter().map(|byte| format!("{byte:02x}")).collect();
         let keys = "01000000";
         let terms = "fc40420f00fdfffffffffffffffffdfeffffffffffffff010000";
-        let shard = "0100fc90d00300000000";
+        let shard = "0100fc90d0030000000000";
         let report = "01000000fc90d0030000fc8fd003000002";
         let wish_minted_version_soft = "00000000";
         let as_of_pacing_loans = "0a0000";
@@ -231,7 +231,8 @@ mod tests {
         let pacer = "00";
         let numbers = "0000";
         let kind_returned_sold_out = "000000";
-        let rest = format!("{is_loose}{numbers}{starving}{is_soft}{version}{pacer}{kind_returned_sold_out}");
+        let edition = "00000100";
+        let rest = format!("{is_loose}{numbers}{starving}{is_soft}{version}{pacer}{kind_returned_sold_out}{edition}");
         assert_eq!(found, format!("{keys}{terms}{shard}{report}{wish_minted_version_soft}{as_of_pacing_loans}{rest}"));
     }
 }

@@ -479,7 +479,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let steps: [(MergeStep, &[u8]); 11] = [
         (expect.clone(), b"\0\x03bob"),
         (seal.clone(), b"\x01\x03bob"),
-        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0"),
+        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
         (MergeStep::Leave, b"\x03"),
         (MergeStep::Settle, b"\x04"),
         (MergeStep::Abandon, b"\x05"),
@@ -496,7 +496,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     }
     let kept: [(&[MergeStep], &[u8]); 4] = [
         (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0\0\0\x01\0"),
-        (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0\0\0"),
+        (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0\0\0\0"),
         (
             &[seal.clone(), MergeStep::Leave],
             b"\x01\x07\x03bob\xfb\xd0\x07\xfb\xd0\x07\x01\xfd\xfe\xff\xff\xff\xff\xff\xff\xff\0\0\0",
@@ -514,7 +514,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         }
         let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
         let id = ProfileId { tenant: TenantId::new("acme"), customer: ann.clone() };
-        assert_eq!(encode(state.profile(&id).unwrap().merges().unwrap()), [b"\x01", bytes, b"\0\0"].concat());
+        assert_eq!(encode(state.profile(&id).unwrap().merges().unwrap()), [b"\x01", bytes, b"\0\0\0\0"].concat());
         let restored = ShardState::decode_chunks(&pieces).unwrap();
         assert_eq!((restored.hash(), restored.is_merging()), (state.hash(), state.is_merging()));
         assert_eq!(restored.profile(&id), state.profile(&id));
@@ -532,5 +532,10 @@ fn inconsistent_metrics_experiments_and_merges_do_not_decode() {
     assert!(decode::<Metrics>("unsorted series", &encode(&series)).is_err());
     let without_windows = decode::<Experiments>("a participation", &[1, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     assert!(without_windows.unwrap_err().to_string().contains("inconsistent"));
-    assert!(decode::<Merges>("neither source nor target", &[1, 0, 0, 0, 0]).is_err());
+    assert!(
+        decode::<Merges>("neither source nor target", &[1, 0, 0, 0, 0, 0, 0, 0])
+            .unwrap_err()
+            .to_string()
+            .contains("contradict")
+    );
 }

@@ -74,27 +74,35 @@ async fn a_pages_order_counts_in_the_experiment_that_a_merge_finds() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_day_leaves_an_experiment_even_after_its_visitor_has_expired() {
-    let shop = Shop::experimenting().await;
-    shop.show_bike(json!({"visitor": "eve"})).await;
-    shop.as_page(&[order("eve", "real", 1)]).await;
+    for (is_confirmed, trusted) in [(true, 3), (false, 1)] {
+        let shop = Shop::experimenting().await;
+        shop.show_bike(json!({"visitor": "eve"})).await;
+        shop.as_page(&[order("eve", "real", 1)]).await;
 
-    shop.node.clock.advance(Duration::from_hours(24));
-    shop.as_page(&[order("eve", "forged", 100), order("eve", "confirmed", 2)]).await;
-    shop.as_server(&[order("visitor:web:eve", "confirmed", 2)]).await;
-
-    let check = async || {
-        for (days, revenue) in [(json!([{"from": "2026-06-02", "to": "2026-06-02"}]), 3), (json!([]), 103)] {
-            shop.set("sites/Web", json!({"droppedReports": days})).await;
-            assert_eq!(shop.converted().await, [1, revenue]);
+        shop.node.clock.advance(Duration::from_hours(24));
+        shop.as_page(&[order("eve", "forged", 100), order("eve", "confirmed", 2)]).await;
+        if is_confirmed {
+            shop.as_server(&[order("visitor:web:eve", "confirmed", 2)]).await;
         }
-    };
-    check().await;
 
-    shop.node.clock.advance(Duration::from_hours(24 * 200));
-    tokio::time::sleep(Duration::from_secs(30)).await;
-    let export = shop.node.call("GET", "/api/v1/profiles/visitor:web:eve/export", "").await.json();
-    assert!(export["experiments"][0].is_null(), "{export}");
-    check().await;
+        let check = async || {
+            for (days, revenue) in [(json!([{"from": "2026-06-02", "to": "2026-06-02"}]), trusted), (json!([]), 103)] {
+                shop.set("sites/Web", json!({"droppedReports": days})).await;
+                assert_eq!(shop.converted().await, [1, revenue]);
+            }
+        };
+        check().await;
+
+        shop.node.clock.advance(Duration::from_hours(24 * 200));
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        let export = shop.node.call("GET", "/api/v1/profiles/visitor:web:eve/export", "").await.json();
+        assert_eq!(
+            export["experiments"][0].is_object(),
+            is_confirmed,
+            "only a server's order keeps a visitor enrolled"
+        );
+        check().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
