@@ -1646,6 +1646,7 @@ Identity = TypedDict(
 class IgnoredValue(TypedDict):
     capShare: float
     maxValue: float
+    ordersPerDay: float
 
 
 class ImpactBlend(TypedDict):
@@ -1766,6 +1767,7 @@ class ListedRecord(TypedDict):
     convertedValue: NotRequired[float | None]
     creativeId: NotRequired[str | None]
     currency: NotRequired[str | None]
+    exportedAt: str
     exportedBy: str
     id: NotRequired[str | None]
     offerId: NotRequired[str | None]
@@ -2471,6 +2473,7 @@ class Quotas(TypedDict):
     decisionSteps: int
     erasures: int
     eventKeys: int
+    factBytes: int
     flowBytes: int
     historySeconds: int
     mayClaimHosts: bool
@@ -2501,6 +2504,7 @@ class QuotasUpdate(TypedDict):
     decisionSteps: NotRequired[int | None]
     erasures: NotRequired[int | None]
     eventKeys: NotRequired[int | None]
+    factBytes: NotRequired[int | None]
     flowBytes: NotRequired[int | None]
     historySeconds: NotRequired[int | None]
     mayClaimHosts: NotRequired[bool | None]
@@ -3028,7 +3032,6 @@ class Shown(TypedDict):
     creativeId: NotRequired[str | None]
     offerId: str | None
     placementId: NotRequired[str | None]
-    times: int
 
 
 class SignedHead(TypedDict):
@@ -5426,12 +5429,14 @@ class Settings(TypedDict):
     fatigueHalfLifeHours: float
     fatigueStrength: float
     globalHoldout: GlobalHoldout | None
+    keepPropositions: bool
     lastNumericIds: NotRequired[dict[str, int]]
     loggedAttributes: list[str]
     mandatoryPerDay: int
     maxSlots: int
     outcomeWindowDays: int
     outcomes: list[CustomOutcome]
+    purchaseEvents: list[str]
     reportingCurrency: str | None
     requireApproval: bool
     reservationSeconds: int
@@ -5458,11 +5463,13 @@ class SettingsUpdate(TypedDict):
     fatigueHalfLifeHours: NotRequired[float | None]
     fatigueStrength: NotRequired[float | None]
     globalHoldout: NotRequired[GlobalHoldoutInput | None]
+    keepPropositions: NotRequired[bool | None]
     loggedAttributes: NotRequired[list[str] | None]
     mandatoryPerDay: NotRequired[int | None]
     maxSlots: NotRequired[int | None]
     outcomeWindowDays: NotRequired[int | None]
     outcomes: NotRequired[list[CustomOutcomeInput] | None]
+    purchaseEvents: NotRequired[list[str] | None]
     reportingCurrency: NotRequired[str | None]
     requireApproval: NotRequired[bool | None]
     reservationSeconds: NotRequired[int | None]
@@ -5680,6 +5687,7 @@ Account = TypedDict(
         "pacing": NotRequired[AccountPacing | None],
         "pool": float,
         "reserved": float,
+        "revoked": NotRequired[float | None],
         "shards": list[BudgetShard],
         "spent": float,
         "unit": str,
@@ -5760,6 +5768,7 @@ Budget = TypedDict(
         "pacing": NotRequired[AccountPacing | None],
         "pool": NotRequired[float],
         "reserved": NotRequired[float],
+        "revoked": NotRequired[float | None],
         "shards": NotRequired[list[BudgetShard]],
         "spent": NotRequired[float],
         "unit": NotRequired[str],

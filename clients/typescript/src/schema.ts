@@ -2504,6 +2504,7 @@ export interface components {
             pacing?: components["schemas"]["AccountPacing"] | null;
             pool: number;
             reserved: number;
+            revoked?: number | null;
             shards: components["schemas"]["BudgetShard"][];
             spent: number;
             unit: string;
@@ -3103,6 +3104,7 @@ export interface components {
             pacing?: components["schemas"]["AccountPacing"] | null;
             pool?: number;
             reserved?: number;
+            revoked?: number | null;
             shards?: components["schemas"]["BudgetShard"][];
             spent?: number;
             unit?: string;
@@ -5108,6 +5110,7 @@ export interface components {
         IgnoredValue: {
             capShare: number;
             maxValue: number;
+            ordersPerDay: number;
         };
         ImpactBlend: {
             /** @default 0 */
@@ -5280,6 +5283,7 @@ export interface components {
             convertedValue?: number | null;
             creativeId?: string | null;
             currency?: string | null;
+            exportedAt: string;
             exportedBy: string;
             id?: string | null;
             offerId?: string | null;
@@ -6420,6 +6424,7 @@ export interface components {
             decisionSteps: number;
             erasures: number;
             eventKeys: number;
+            factBytes: number;
             flowBytes: number;
             historySeconds: number;
             mayClaimHosts: boolean;
@@ -6449,6 +6454,7 @@ export interface components {
             decisionSteps?: number | null;
             erasures?: number | null;
             eventKeys?: number | null;
+            factBytes?: number | null;
             flowBytes?: number | null;
             historySeconds?: number | null;
             mayClaimHosts?: boolean | null;
@@ -7234,6 +7240,7 @@ export interface components {
             fatigueHalfLifeHours: number;
             fatigueStrength: number;
             globalHoldout: components["schemas"]["GlobalHoldout"] | null;
+            keepPropositions: boolean;
             lastNumericIds?: {
                 [key: string]: number;
             };
@@ -7242,6 +7249,7 @@ export interface components {
             maxSlots: number;
             outcomeWindowDays: number;
             outcomes: components["schemas"]["CustomOutcome"][];
+            purchaseEvents: string[];
             reportingCurrency: string | null;
             requireApproval: boolean;
             reservationSeconds: number;
@@ -7268,11 +7276,13 @@ export interface components {
             fatigueHalfLifeHours?: number | null;
             fatigueStrength?: number | null;
             globalHoldout?: components["schemas"]["GlobalHoldoutInput"] | null;
+            keepPropositions?: boolean | null;
             loggedAttributes?: string[] | null;
             mandatoryPerDay?: number | null;
             maxSlots?: number | null;
             outcomeWindowDays?: number | null;
             outcomes?: components["schemas"]["CustomOutcomeInput"][] | null;
+            purchaseEvents?: string[] | null;
             reportingCurrency?: string | null;
             requireApproval?: boolean | null;
             reservationSeconds?: number | null;
@@ -7318,7 +7328,6 @@ export interface components {
             creativeId?: string | null;
             offerId: string | null;
             placementId?: string | null;
-            times: number;
         };
         SignedHead: {
             at: string;
