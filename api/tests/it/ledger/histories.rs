@@ -256,7 +256,7 @@ impl Generator<'_> {
     }
 
     fn id_of_ann(&mut self) -> Customer {
-        if self.rarely_draws(Chains) { OLD } else { *self.choices.pick(&[ANN, LEAD]) }
+        if self.rarely_draws(Chains) { OLD } else { self.choices.pick::<Customer>(&[ANN, LEAD]) }
     }
 
     /// Inserts a step at a random place. Late places are more likely, because more has happened by then.
@@ -315,7 +315,7 @@ impl Generator<'_> {
             Edit::RaiseCaps(offer),
             Edit::RaiseBudget(offer),
             Edit::PauseOffer(offer),
-            Edit::TakeMaximum(*self.choices.pick(&["spent", "donated"])),
+            Edit::TakeMaximum(self.choices.pick::<&str>(&["spent", "donated"])),
             Edit::PauseMetric(metric),
             Edit::MakeMetricWeekly(metric),
         ];
@@ -389,7 +389,7 @@ impl Generator<'_> {
 
         if customer != CEM && self.rarely_draws(Coupons) {
             let buyer = *self.choices.pick(&[ANN, LEAD]);
-            let claim = Some(Claim::Coupon(*self.choices.pick(&OFFERS)));
+            let claim = Some(Claim::Coupon(self.choices.pick::<Offer>(&OFFERS)));
             let order = self.key();
             self.send(buyer, Route::Tracking, None, Fact::Order { order, amount, claim });
         }

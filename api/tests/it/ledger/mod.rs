@@ -39,16 +39,14 @@ fn features() -> Vec<Feature> {
 
 /// Removes steps for as long as a number still differs. Describes the steps that remain, and their differences.
 async fn shrink(driver: &mut Driver, mut history: Vec<Step>, mut differences: Vec<String>) -> String {
-    let mut index = history.len();
-    while index > 0 {
-        index -= 1;
+    // A step needs only earlier ones, so one pass from the end removes nearly all that can go.
+    for index in (0..history.len()).rev() {
         let Some(shorter) = histories::without(&history, index) else { continue };
 
         let remaining = driver.differences(&shorter).await;
         if !remaining.is_empty() {
             history = shorter;
             differences = remaining;
-            index = history.len();
         }
     }
 

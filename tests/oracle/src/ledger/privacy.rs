@@ -67,7 +67,11 @@ impl Ledger {
         opt_outs.retain(|known| matches!(known.fact, Fact::OptOut { .. }));
 
         for customer in [from, entry.customer] {
-            self.entries.extend(opt_outs.iter().map(|known| Entry { customer, ..*known }));
+            for known in &opt_outs {
+                if !self.has(customer, known.fact) {
+                    self.entries.push(Entry { customer, ..*known });
+                }
+            }
         }
     }
 
