@@ -1,5 +1,6 @@
 //! Keeps links and implied impressions equal to the attribution of the facts (docs/adr/0079).
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::command::{CapTake, CountEvent, TakeAccount};
 use crate::profile::ledger::attribution::{Link, attribute};
 use crate::profile::ledger::offer_facts::{Booked, Implied, OutcomeFact, PropositionId};
-use crate::profile::records::{Dimensions, LoggedOutcome, OutcomeKind};
+use crate::profile::records::{Dimensions, LoggedOutcome, OutcomeKind, RecordBody};
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{Exposure, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -183,6 +184,8 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Moves the claims of the orders whose links have changed, so that their revenue and refunds follow the label.
     pub(super) fn follow_links(&mut self, id: &ProfileId, profile: &mut Profile) {
+        self.drop_passing_unlinks(profile);
+
         let mut changes = Vec::new();
         for before in std::mem::take(&mut self.moved_orders).into_iter().filter_map(|hash| profile.order(hash)) {
             let mut after = before.clone();
@@ -205,6 +208,16 @@ impl<L: StateReader> Draft<'_, L> {
             let (records, _) = self.book(profile.interactions.get_or_insert_default(), changes);
             self.log_outcomes(id, records, Responded::default());
         }
+    }
+
+    /// Drops the command's `unlinked` records of labels that it has restored since. Readers cannot order the records of one instant.
+    fn drop_passing_unlinks(&mut self, profile: &Profile) {
+        let current = LazyCell::new(|| labels(profile.offer_facts().outcomes().iter()));
+        self.writes.records.retain(|record| {
+            let RecordBody::Outcome(logged) = &record.body else { return true };
+            let OutcomeKind::Unlinked(outcome) = logged.kind else { return true };
+            logged.proposition.is_none_or(|proposition| !current.contains_key(&(proposition, outcome)))
+        });
     }
 
     fn log_labels<'l>(

@@ -56,7 +56,9 @@ impl InteractionHistory {
     /// O(log orders).
     pub fn is_erased_order(&self, hash: u64) -> bool {
         let is_listed = self.merges.erased_orders().binary_search_by_key(&hash, |order| order.hash).is_ok();
-        is_listed && self.orders.get(hash).is_none()
+
+        // A merged id may have brought its own report. A refund or a redemption that waits for one does not revive the order.
+        is_listed && self.orders.get(hash).is_none_or(|order| order.reports().next().is_none())
     }
 
     /// Returns true if an erasure has removed the redemption with this hash, after its refund. O(orders).

@@ -61,8 +61,8 @@ pub enum Fact {
     Erasure,
     /// What an erasure has left behind. Nobody reports this.
     Erased(Trace),
-    /// A redemption was repeated after its erasure. It takes no second unit, but shows that the order used the code.
-    RepeatedRedemption { order: Key, offer: Offer },
+    /// A redemption has shown that the order used the offer's code. The ledger derives this entry, also from a repeat after an erasure.
+    CodeUse { order: Key, offer: Offer },
     /// The catalog was edited in a way that changes no number.
     Edit,
 }
@@ -131,7 +131,7 @@ impl Entry {
             (Fact::Refund { order, refund, .. }, Fact::Refund { order: other_order, refund: other_refund, .. }) => {
                 order == other_order && refund == other_refund
             }
-            (Fact::CodeRefund { .. }, _) => self == other,
+            (Fact::CodeRefund { .. } | Fact::CodeUse { .. }, _) | (_, Fact::CodeUse { .. }) => self == other,
             _ => self.key == other.key && self.source == other.source,
         }
     }

@@ -49,17 +49,23 @@ impl Ledger {
             Fact::Erasure => return self.erase(entry),
             Fact::OptIn { offer } => return self.opt_in(entry.customer, offer),
             Fact::Redemption { order, offer } if !redeemers(order, offer).is_empty() => Vec::new(),
-            Fact::Redemption { order, offer }
-                if self.has(entry.customer, Fact::Erased(Trace::Redemption(order, offer))) =>
-            {
-                return self.entries.push(Entry { fact: Fact::RepeatedRedemption { order, offer }, ..entry });
-            }
+            Fact::Redemption { order, offer } => return self.redeem(entry, order, offer),
             // The refund is noted under each id that has redeemed, so that a later merge does not extend it.
             Fact::CodeRefund { order, offer } => redeemers(order, offer),
             _ => vec![entry.customer],
         };
 
         self.entries.extend(customers.into_iter().map(|customer| Entry { customer, ..entry }));
+    }
+
+    /// An erased redemption takes no second unit, and an erased order gets no further conversion.
+    fn redeem(&mut self, entry: Entry, order: Key, offer: Offer) {
+        if !self.has(entry.customer, Fact::Erased(Trace::Redemption(order, offer))) {
+            self.entries.push(entry);
+        }
+        if !self.is_erased_order(entry.customer, order) {
+            self.entries.push(Entry { fact: Fact::CodeUse { order, offer }, ..entry });
+        }
     }
 
     /// Removes every report of an imported fact.

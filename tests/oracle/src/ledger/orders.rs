@@ -82,11 +82,7 @@ impl Person {
         }
 
         let redeemed = self.facts().filter_map(|fact| match fact {
-            Fact::Redemption { order, offer } | Fact::RepeatedRedemption { order, offer }
-                if order == id && source == Source::Live =>
-            {
-                Some(offer)
-            }
+            Fact::CodeUse { order, offer } if order == id && source == Source::Live => Some(offer),
             _ => None,
         });
         // A page may have told of the order before the server did. A later contact has not led to it.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::facts::{Customer, Entry, Fact, Offer, Source, Trace};
+use super::facts::{Customer, Entry, Fact, Key, Offer, Source, Trace};
 use super::{Ledger, Numbers, OFFERS};
 
 impl Ledger {
@@ -35,8 +35,6 @@ impl Ledger {
             Source::Live => false,
         };
 
-        // An id that was merged after the erasure may have brought its own report of the order.
-        let is_erased = |trace| has(Fact::Erased(trace)) && !self.traces(entry.customer).contains(&trace);
         let is_retry =
             self.erased.iter().flatten().chain(&self.uncounted).any(|earlier| earlier.is_same_message(entry));
 
@@ -44,10 +42,17 @@ impl Ledger {
             || match entry.fact {
                 Fact::Proposition { offer, .. } => self.is_opted_out(entry.customer, offer),
                 Fact::Outcome { .. } | Fact::Donation { .. } => is_retry || self.names_erased_decision(entry),
-                Fact::Order { order, .. } | Fact::Refund { order, .. } => is_retry || is_erased(Trace::Order(order)),
+                Fact::Order { order, .. } | Fact::Refund { order, .. } => {
+                    is_retry || self.is_erased_order(entry.customer, order)
+                }
                 Fact::Redemption { order, offer } => has(Fact::Erased(Trace::CodeRefund(order, offer))),
                 _ => false,
             }
+    }
+
+    /// Returns true if the order was erased, and no id that was merged since has brought its own report of it.
+    pub(super) fn is_erased_order(&self, customer: Customer, order: Key) -> bool {
+        self.has(customer, Fact::Erased(Trace::Order(order))) && !self.traces(customer).contains(&Trace::Order(order))
     }
 
     /// Returns true if the entry names a decision from before an erasure of its customer.
@@ -104,12 +109,19 @@ impl Ledger {
         }
     }
 
-    /// Returns a person's orders, redemptions and refunds of codes.
+    /// Returns a person's orders, redemptions and uses of codes that every redeeming id has refunded.
     fn traces(&self, customer: Customer) -> Vec<Trace> {
+        let is_undone = |order, offer| {
+            let refund = Fact::CodeRefund { order, offer };
+            let mut redemptions =
+                self.entries_of(customer).filter(|entry| entry.fact == Fact::Redemption { order, offer });
+            redemptions
+                .all(|own| self.entries.iter().any(|other| other.fact == refund && other.customer == own.customer))
+        };
         let traces = self.entries_of(customer).filter_map(|entry| match entry.fact {
             Fact::Order { order, .. } => Some(Trace::Order(order)),
             Fact::Redemption { order, offer } => Some(Trace::Redemption(order, offer)),
-            Fact::CodeRefund { order, offer } => Some(Trace::CodeRefund(order, offer)),
+            Fact::CodeRefund { order, offer } if is_undone(order, offer) => Some(Trace::CodeRefund(order, offer)),
             _ => None,
         });
         traces.collect()
