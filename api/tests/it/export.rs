@@ -57,7 +57,7 @@ async fn an_export_has_everything_that_calls_left_behind_in_the_names_of_the_api
     let whole = export(&node, "ann").await;
     assert_eq!((&whole["attributes"], &whole["segments"]), (&json!({"age": 41}), &json!(["vip"])));
     let at = "2026-06-01T12:00:00Z";
-    let shown = json!([{"at": at, "offerId": offer, "channelId": web, "categoryId": "cat_cards"}]);
+    let shown = json!([{"at": at, "offerId": offer, "channelId": web, "categoryId": "cat_cards", "times": 1}]);
     assert_eq!(whole["exposures"], shown);
     let counts = json!([{"scope": "global", "id": null, "times": 1}, {"scope": "category", "id": "cat_cards", "times": 1},
         {"scope": "channel", "id": web, "times": 1}]);

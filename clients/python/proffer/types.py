@@ -3032,6 +3032,7 @@ class Shown(TypedDict):
     creativeId: NotRequired[str | None]
     offerId: str | None
     placementId: NotRequired[str | None]
+    times: int
 
 
 class SignedHead(TypedDict):

@@ -7328,6 +7328,7 @@ export interface components {
             creativeId?: string | null;
             offerId: string | null;
             placementId?: string | null;
+            times: number;
         };
         SignedHead: {
             at: string;

@@ -63,7 +63,7 @@ async function consentCard(view, { customerId, optOuts }, out, reload) {
 /** @type {(view: View, customer: Api["Export"]) => Child} */
 function historyCard(view, { exposures, outcomes }) {
   const events = [
-    ...exposures.map((shown) => ({ ...shown, outcome: "impression", conversionValue: null, times: 1 })),
+    ...exposures.map((shown) => ({ ...shown, outcome: "impression", conversionValue: null })),
     ...outcomes.filter(({ outcome }) => outcome !== "impression"),
   ];
   const newest = events.toSorted((a, b) => Date.parse(b.at) - Date.parse(a.at)).slice(0, EVENTS_LISTED);

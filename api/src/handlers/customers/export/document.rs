@@ -75,6 +75,8 @@ pub(super) struct Shown<'a> {
     pub(super) at: String,
     #[serde(flatten)]
     pub(super) ids: EntityIds<'a>,
+    /// Always 1, because each impression has its own entry.
+    pub(super) times: u32,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

@@ -123,7 +123,7 @@ impl<'a> Names<'a> {
             placement_id: self.catalog.placements().id_of(seen.placement()),
             category_id: seen.category().and_then(|category| self.catalog.categories().id_of(category)),
         };
-        Shown { at: iso(seen.at()), ids }
+        Shown { at: iso(seen.at()), ids, times: 1 }
     }
 
     fn counted(&self, counted: Counted) -> CountScope<'a> {
