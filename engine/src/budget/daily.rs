@@ -1,4 +1,4 @@
-//! What one shard has spent of a global cap, in all and on each recent day. A new period starts from these totals.
+//! Counts the units that one shard has spent of a global cap, in all and on each recent day. A new period starts from these totals.
 
 use std::sync::Arc;
 

@@ -22,7 +22,7 @@ pub struct Export {
     pub at: Timestamp,
 }
 
-/// What a profile knows about one imported record.
+/// The content hash and the effects of one imported record, kept to recognize and to undo it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Receipt {
     /// A hash of the fields that a correction can change; `None` for a line that has no identity besides those fields.

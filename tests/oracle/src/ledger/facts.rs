@@ -59,7 +59,7 @@ pub enum Fact {
     OptIn { offer: Option<Offer> },
     /// The person is erased under all ids.
     Erasure,
-    /// What an erasure has left behind. Nobody reports this.
+    /// An id, order or redemption of an erased person. The ledger derives this entry from the erasure.
     Erased(Trace),
     /// A redemption has shown that the order used the offer's code. The ledger derives this entry, also from a repeat after an erasure.
     CodeUse { order: Key, offer: Offer },
