@@ -18,6 +18,7 @@ export const SYSTEM_MEMBERS = [
   "publishedAt",
   "decisionFlowVersion",
   "generation",
+  "keptHours",
   "importedCodes",
   "revokedCodes",
 ];

@@ -35,6 +35,9 @@ record! {
         pub group_by: Vec<Dimension> => "groupBy" = Vec::new(),
         /// Read-only. The number of times that the metric has restarted.
         pub generation: u32 => "generation" = 0,
+        /// Read-only. The hours for which a rolling metric keeps its events: its longest window since it last started.
+        /// The window can return to this length without a restart.
+        pub kept_hours: Option<u32> => "keptHours" = None,
     }
 }
 

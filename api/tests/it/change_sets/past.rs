@@ -179,8 +179,53 @@ async fn a_metric_keeps_its_past_under_another_aggregation_or_a_shorter_window()
         assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], expected);
     }
 
-    for patch in [json!({"per": {"hours": 31}}), json!({"aggregation": "count"})] {
+    // The events of the longest window stay, and refunds still reach them.
+    shop.put("behavioral-metrics/m", json!({"per": {"hours": 100}})).await;
+    assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], 76);
+
+    for patch in [json!({"per": {"hours": 101}}), json!({"aggregation": "count"})] {
         assert_refused(&shop.by(Role::Admin, "PUT", "behavioral-metrics/m", patch).await, 409, "would restart");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shortened_window_counts_late_and_imported_events_again_after_its_revert() {
+    let shop = Shop::open().await;
+    shop.import(json!({"behavioral-metrics": [{"id": "m", "name": "m", "events": ["buy"], "per": {"hours": 100}}]}))
+        .await;
+    let buy = json!({"customerId": "ann", "type": "buy"});
+    shop.report("events", buy.clone()).await;
+
+    let set = shop.publish(json!([{"kind": "behavioral-metrics", "id": "m", "set": {"per": {"hours": 1}}}])).await;
+    shop.travel_to("2026-06-03T12:00:00Z");
+    shop.report("events", buy).await;
+    shop.import(json!({"history": [{"customerId": "ann", "type": "buy", "timestamp": "2026-06-02T12:00:00Z"}]})).await;
+    assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], 1);
+
+    shop.act(Role::Admin, &set, "revert", Value::Null).await;
+    assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_warns_if_it_ends_a_count_that_its_inverse_could_not_get_back() {
+    let cap = |per: &str| json!({"scope": "profile", "limit": 2, "per": per, "countOn": "conversion"});
+    for (old, new, warns) in [
+        (cap("lifetime"), json!([cap("week")]), true),
+        (cap("lifetime"), json!([]), true),
+        (cap("week"), json!([cap("day")]), false),
+        (cap("week"), json!([]), false),
+    ] {
+        let shop = Shop::with_cap(old.clone()).await;
+        let set = shop.draft(Role::Editor, json!([{"kind": "offers", "id": "a", "set": {"caps": new}}])).await;
+        let file = json!({"offers": [{"id": "a", "caps": new}]});
+        for answer in
+            [set, shop.post("import?dryRun=true", file).await, shop.put("offers/a", json!({"caps": new})).await]
+        {
+            assert_eq!(answer.to_string().contains("stops counting"), warns, "{answer}");
+        }
+
+        let undone = shop.by(Role::Admin, "PUT", "offers/a", json!({"caps": [old]})).await;
+        assert_eq!(undone.status == 409, warns);
     }
 }
 

@@ -17,7 +17,7 @@ use crate::model::filter::{FilterCondition, FilterOperator};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
 use crate::model::policy::PolicyConfig;
 use crate::primitives::counting::rolling_length;
-use crate::time::Timestamp;
+use crate::time::{HOUR_MS, Timestamp};
 use crate::value::Value;
 
 /// The names that metric filters can read besides properties, each with its kind.
@@ -34,7 +34,7 @@ impl Authored for BehavioralMetric {
     // Each is looked at whenever anything happens, and a profile has room for one series of each.
     const ROWS_MAX: usize = limits::METRICS_MAX;
     const UNIQUE_NAME: bool = true;
-    const READ_ONLY: &'static [&'static str] = &["generation"];
+    const READ_ONLY: &'static [&'static str] = &["generation", "keptHours"];
 
     fn stand_in() -> Value {
         Value::map([("name", Value::text("m")), ("outcomes", Value::list([Value::text("click")]))])
@@ -62,6 +62,7 @@ impl Authored for BehavioralMetric {
         }
         check_dimensions(&self.group_by, faults);
 
+        self.kept_hours = self.rolling_ms().map(|ms| (ms / HOUR_MS) as u32);
         let Some(before) = context.before.map(|row| &row.body) else { return };
         if before.name != self.name {
             findings.conflicts.add_at(
@@ -74,7 +75,11 @@ impl Authored for BehavioralMetric {
         }
 
         let resumes = self.is_counting() && !before.is_counting();
-        self.generation = before.generation + u32::from(resumes || !self.continues(before));
+        let restarts = resumes || !self.continues(before);
+        self.generation = before.generation + u32::from(restarts);
+        if !restarts {
+            self.kept_hours = before.kept_hours;
+        }
     }
 
     fn restarted_counts(&self, tenant: &TenantCatalog, id: &str, _now: Timestamp) -> Vec<String> {
@@ -100,9 +105,14 @@ impl BehavioralMetric {
         rolling_length(self.per, effective_window(self.per, self.window))
     }
 
+    /// Returns the time for which the metric keeps an event, in milliseconds, if its window rolls.
+    pub(crate) fn kept_ms(&self) -> Option<i64> {
+        self.kept_hours.map(|hours| i64::from(hours) * HOUR_MS)
+    }
+
     /// Returns true if the series that were stored for `other` hold all that this metric reads.
     fn continues(&self, other: &Self) -> bool {
-        let is_window_covered = match (self.rolling_ms(), other.rolling_ms()) {
+        let is_window_covered = match (self.rolling_ms(), other.kept_ms()) {
             (Some(own), Some(stored)) => own <= stored,
             (None, None) => self.per == other.per,
             (Some(_), None) | (None, Some(_)) => false,

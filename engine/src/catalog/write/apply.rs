@@ -212,11 +212,13 @@ fn writable(body: &Value, read_only: &[&str]) -> Result<Members, Refusal> {
     Ok(members)
 }
 
+/// The fields that an exported entity may lack, because they are read-only or newer than the first release.
+const OPTIONAL_IN_EXPORTS: [&str; 5] = ["formerNames", "approvalExempt", "generation", "keptHours", "visitorKey"];
+
 impl EntityKind {
     /// Returns true if `sent` has an id and every field of this kind, as an exported entity does.
     pub fn is_exported(self, sent: &Members) -> bool {
-        let has =
-            |name: &&str| sent.contains_key(*name) || ["formerNames", "approvalExempt", "generation"].contains(name);
+        let has = |name: &&str| sent.contains_key(*name) || OPTIONAL_IN_EXPORTS.contains(name);
         has(&"id") && for_kind!(self, Body => <Body as Record>::MEMBERS).iter().all(has)
     }
 

@@ -123,7 +123,8 @@ impl TenantCatalog {
         }
     }
 
-    /// Returns a warning for each count of an entity that has begun since `before`, and lacks its past.
+    /// Returns a warning for each count of an entity that has begun since `before` and lacks its past, or else for each
+    /// count that has ended and cannot be rebuilt.
     pub fn restart_warnings(&self, before: &TenantCatalog, kind: EntityKind, id: &str) -> Vec<String> {
         if kind == EntityKind::Metric {
             let restarts = self.metrics.by_id(id).is_some_and(|row| before.restarts_metric(id, &row.body));
@@ -134,10 +135,20 @@ impl TenantCatalog {
             kind == EntityKind::Offer && before.offers.is_id_used(id) && before.status(kind, id) != Some(Status::Draft);
         let Some(offer) = self.offers.by_id(id).filter(|_| has_past) else { return Vec::new() };
 
-        let new = self.caps(offer.key).iter().filter(|cap| cap.cap.0 >= before.state.next_cap);
-        let restarted = new.filter(|cap| {
-            cap.origin != CapOrigin::Codes && !cap.is_covered_by_history(self.known_history_ms(offer.updated_at))
-        });
-        restarted.map(|cap| format!("its cap {} does not count all earlier events", cap.key)).collect()
+        let known_ms = self.known_history_ms(offer.updated_at);
+        let lacks_past = |cap: &&CapDefinition| cap.origin != CapOrigin::Codes && !cap.is_covered_by_history(known_ms);
+        let caps = self.caps(offer.key);
+
+        let restarted = caps.iter().filter(|cap| cap.cap.0 >= before.state.next_cap).filter(lacks_past);
+        let warnings = restarted.map(|cap| format!("its cap {} does not count all earlier events", cap.key));
+        let warnings: Vec<_> = warnings.collect();
+        if !warnings.is_empty() {
+            return warnings;
+        }
+
+        let ended = before.caps(offer.key).iter().filter(|old| caps.iter().all(|kept| kept.cap != old.cap));
+        let warning =
+            |cap: &CapDefinition| format!("its cap {} stops counting, and can return only with a restart", cap.key);
+        ended.filter(lacks_past).map(warning).collect()
     }
 }

@@ -4,7 +4,6 @@ use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::calendar::Calendar;
-use crate::catalog::caps::effective_window;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
 use crate::codec::encode;
@@ -15,8 +14,9 @@ use crate::limits::{EVENT_STEPS_MAX, METRIC_GROUP_BYTES};
 use crate::model::Status;
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
+use crate::model::offer::CapWindow;
 use crate::model::settings::currency::Amount;
-use crate::primitives::counting::cap_window;
+use crate::primitives::counting::{Window, cap_window};
 use crate::profile::command::{Event, Idempotency, Respond, ShardOp, Take};
 use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::{Message, Order, OrderReport};
@@ -323,7 +323,10 @@ pub(super) fn feeds_of(
         else {
             continue;
         };
-        let window = cap_window(metric.per, effective_window(metric.per, metric.window), &at.frame);
+        let window = match metric.kept_ms() {
+            Some(ms) => Window::Rolling { ms },
+            None => cap_window(metric.per, CapWindow::Calendar, &at.frame),
+        };
         let is_value = metric.aggregation != Aggregation::Count && metric.field == VALUE;
         feeds.push(Feed { trigger, metric: row.key, generation: metric.generation, group, number, is_value, window });
     }

@@ -59,7 +59,7 @@ pub struct Feed {
     pub number: Micros,
     /// True if the number is the occurrence's `value`, which a refund lowers.
     pub is_value: bool,
-    /// The metric's window at the time of the command.
+    /// The window in which the metric keeps occurrences, at the time of the command.
     pub window: Window,
 }
 
@@ -167,7 +167,7 @@ pub enum Kept {
     Ever(Tally),
     /// The tally of one calendar period.
     Period(Span, Tally),
-    /// The length of a rolling window in milliseconds, and its occurrences. An edit can shorten the window.
+    /// The milliseconds for which occurrences are kept, and the occurrences. The metric's window may be shorter.
     Rolling(i64, Occurrences),
 }
 
@@ -192,10 +192,7 @@ impl Kept {
                     (*span, *all) = (around, tally);
                 }
             }
-            (Kept::Rolling(length, occurrences), Window::Rolling { ms }) => {
-                *length = ms.min(*length);
-                occurrences.insert((now, tally.least));
-            }
+            (Kept::Rolling(_, occurrences), Window::Rolling { .. }) => occurrences.insert((now, tally.least)),
             (Kept::Ever(_) | Kept::Period(..) | Kept::Rolling(..), _) => return false,
         }
         true
@@ -209,10 +206,7 @@ impl Kept {
             (Kept::Period(span, all), Kept::Period(also, more)) if also.from >= span.until => {
                 (*span, *all) = (also, more);
             }
-            (Kept::Rolling(ms, occurrences), Kept::Rolling(length, more)) => {
-                *ms = length.min(*ms);
-                occurrences.take_in(&more);
-            }
+            (Kept::Rolling(_, occurrences), Kept::Rolling(_, more)) => occurrences.take_in(&more),
             (Kept::Ever(_) | Kept::Period(..) | Kept::Rolling(..), _) => {}
         }
     }
@@ -303,7 +297,7 @@ impl Metrics {
 
     /// Returns the tally of one group of `metric`, over the metric's window at `now`. Returns `None` if nothing was
     /// counted in the window under this version (`generation`) of the metric's definition. O(log series + chunks).
-    /// `rolling_ms` is the length of a rolling window, which may have been shortened since the series was written.
+    /// `rolling_ms` is the length of a rolling window, which may be shorter than the time that the series keeps.
     pub fn tally(
         &self,
         metric: MetricKey,
