@@ -231,6 +231,10 @@ async fn a_scheduled_set_is_published_at_its_time_or_suspended() {
     assert_eq!(shop.get("offers/a").await["priority"], 2);
     assert_eq!(shop.get(&path(&sets[2])).await["status"], "draft");
     shop.wait_for("B").await;
+
+    let repaired = shop.put(&path(&sets[1]), json!({"changes": update_a(json!({"priority": 1}))})).await;
+    assert_eq!(repaired["status"], "suspended");
+    assert!(repaired["problem"].as_str().unwrap().contains("and then edited"), "{repaired}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -198,7 +198,7 @@ impl Runner<'_> {
                 return self.publish(ChangeSet { is_feed, ..self.new_set(id, name)? }, &self.signature(), &start, ran);
             }
             SetAction::Edit { name, changes, expected } => {
-                let old = open()?.interrupted("was then edited");
+                let old = open()?.edited();
                 if let Some(expected) = expected.filter(|expected| *expected != old.revision) {
                     return Err(Refusal::RevisionMismatch { expected, actual: old.revision });
                 }

@@ -69,6 +69,15 @@ impl ChangeSet {
         ))
     }
 
+    /// Returns the set as an edit leaves it. The edit may have removed the cause of an earlier suspension.
+    pub(super) fn edited(self) -> ChangeSet {
+        if self.suspension.is_none() {
+            return self.interrupted("was then edited");
+        }
+        let reason = "the change set was suspended, and then edited; review the set, then publish or schedule it again";
+        self.suspended(reason.to_owned())
+    }
+
     pub(super) fn suspended(self, reason: String) -> ChangeSet {
         ChangeSet { schedule: None, suspension: Some(reason), is_submitted: false, ..self }
     }
