@@ -126,7 +126,7 @@ test("the shop fits a phone, works as localhost, and reports a click", async () 
   await view(page, 2, () => page.goto(shopUrl.replace("127.0.0.1", "localhost")));
   await inspect(page, "shop-phone");
   await view(page, 1, () => page.getByRole("button", { name: "Get two" }).click());
-  const visitor = await page.evaluate(() => localStorage.getItem("proffer:demo-shop"));
+  const visitor = await page.evaluate(() => localStorage.getItem("proffer:visitor"));
   assert.match(JSON.stringify(await api(origin, `/api/v1/profiles/visitor:demo-shop:${visitor}/export`)), /"click"/);
 });
 

@@ -230,7 +230,10 @@ async fn of_deletions(ctx: &RequestContext, set: &ChangeSet) -> Option<String> {
 
     let is_by_admins = set.authors.iter().all(|author| author.admin);
     let mut writes = with_history.iter().filter_map(|subject| set.content.write(subject));
-    let stopped = writes.find(|write| !(is_by_admins && set.content.is_forced(write)))?;
+    let is_allowed = |write: &Write| {
+        is_by_admins && set.content.is_forced(write) || set.content.passes_visitors_on(write, &ctx.view.catalog)
+    };
+    let stopped = writes.find(|write| !is_allowed(write))?;
     Some(format!(
         "{}: has opt-outs or a history, so PUBLISHING WILL BE REFUSED; \
          archive it, or delete it with force, which needs an admin if it has opt-outs",

@@ -175,11 +175,11 @@ impl Visit {
 
     /// Returns the anonymous visitor of this site who has the visitor id `id`.
     pub(super) fn visitor(&self, id: &str) -> Person {
-        let site_key = &self.site.body.site_key;
+        let key = self.site.body.visitor_key();
         // A token that no longer opens is not stored as it is.
         let customer = match id.len() > VISITOR_ID_BYTES_MAX || id.starts_with(CustomerToken::PREFIX) {
-            true => format!("{VISITOR}{site_key}:{:032x}", self.digest(id)),
-            false => [VISITOR, site_key, ":", id].concat(),
+            true => format!("{VISITOR}{key}:{:032x}", self.digest(id)),
+            false => [VISITOR, key, ":", id].concat(),
         };
         Person::new(CustomerId::new(&customer), Proof::Visitor)
     }
@@ -255,7 +255,8 @@ impl Visit {
     }
 
     fn digest(&self, text: &str) -> u128 {
-        self.ctx.app.pepper.digest(self.ctx.tenant(), &CustomerId::new(&self.site.id), xxh3_128(text.as_bytes()))
+        let visitors = CustomerId::new(self.site.body.visitor_key());
+        self.ctx.app.pepper.digest(self.ctx.tenant(), &visitors, xxh3_128(text.as_bytes()))
     }
 
     /// Merges a visitor into the signed-in customer if the site has `mergeOnSignIn`. Returns the error of a

@@ -20,6 +20,8 @@ const VIEW_MS = 1000;
 const SAMPLE_MS = 100;
 const OUTCOME_TIMEOUT_MS = 30_000;
 const RETRY_PAUSES_MS = [100, 500];
+/** Names no site, so that a visitor keeps the id, and with it any opt-outs, when the pages get another `siteKey`. */
+const STORAGE_KEY = "proffer:visitor";
 
 /** @type {WeakMap<Element, { own: Node[], stops: (() => void)[] }>} The slots that show offers, with the page's own content. */
 const filled = new WeakMap();
@@ -144,7 +146,6 @@ export function connect(options) {
   const url = options.url ?? /^(http.*)\/web\/v1\//.exec(import.meta.url)?.[1];
   if (url === undefined || !options.site) throw new TypeError("proffer: connect() needs the options site and url");
   const base = `${url.replace(/\/$/, "")}/web/v1/${options.site}`;
-  const storageKey = `proffer:${options.site}`;
   const storage = options.storage === false || options.visitor ? undefined : attempt(() => localStorage);
   /** @type {Map<string, string>} The newest request for each slot. */
   const newest = new Map();
@@ -152,11 +153,11 @@ export function connect(options) {
   const reported = new Set();
   let customer = options.customer;
   // The client draws the id itself, so that parallel first calls are of one visitor.
-  let visitor = options.visitor || attempt(() => storage?.getItem(storageKey)) || newVisitor();
+  let visitor = options.visitor || attempt(() => storage?.getItem(STORAGE_KEY)) || newVisitor();
 
   function newVisitor() {
     const id = randomId();
-    attempt(() => storage?.setItem(storageKey, id));
+    attempt(() => storage?.setItem(STORAGE_KEY, id));
     return id;
   }
 

@@ -69,10 +69,9 @@ impl Handle {
                     continue;
                 }
 
-                // Of an entity's earlier keys, only the opt-outs count.
-                for (place, scope) in view.catalog.scopes_of(*kind, id).into_iter().enumerate() {
+                for scope in history_scopes(&view.catalog, *kind, id, is_forced) {
                     subjects.push(subject);
-                    scopes.push(HistoryScope::OptOut(scope, !is_forced && place == 0));
+                    scopes.push(scope);
                     if scopes.len().is_multiple_of(LOOKUPS_PER_TURN) {
                         yield_now().await;
                     }
@@ -183,6 +182,19 @@ impl Handle {
             }
         }
     }
+}
+
+/// Returns the scopes in which an opt-out or, without `force`, an outcome stops the deletion of an entity.
+fn history_scopes(catalog: &TenantCatalog, kind: EntityKind, id: &str, force: bool) -> Vec<HistoryScope> {
+    if let Some(site) = catalog.sites().by_id(id).filter(|_| kind == EntityKind::Site) {
+        let channels = catalog.channels_of_site(id).into_iter();
+        let erased = channels.flat_map(|id| catalog.scopes_of(EntityKind::Channel, id)).map(HistoryScope::Erased);
+        return erased.chain([HistoryScope::of_visitors(site.body.visitor_key())]).collect();
+    }
+
+    // Of an entity's earlier keys, only the opt-outs count.
+    let scopes = catalog.scopes_of(kind, id).into_iter().enumerate();
+    scopes.map(|(place, scope)| HistoryScope::OptOut(scope, !force && place == 0)).collect()
 }
 
 /// Returns the scope of the data that the shards collect for a customer schema, a metric or a model that learns.

@@ -33,6 +33,7 @@ use proffer_engine::profile::tallies::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::tallies::phases::Contest;
 use proffer_engine::time::{Day, Timestamp};
 use proffer_engine::value::Value;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::requests::{Call, ProfileView, RespondRequest, Responded};
 
@@ -325,6 +326,17 @@ pub(crate) enum HistoryScope {
     Counts(MetricKey),
     /// Any impression or outcome, from which a model may have learned.
     AnyOffer,
+    /// An opt-out of a visitor, by the hash of the `visitorKey`.
+    Visitors(u64),
+    /// An opt-out of an erased id. Nobody can tell whether that id was a visitor's.
+    Erased(OptOut),
+}
+
+impl HistoryScope {
+    /// Returns the scope of the opt-outs of the visitors under `visitor_key`.
+    pub(crate) fn of_visitors(visitor_key: &str) -> Self {
+        HistoryScope::Visitors(xxh3_64(visitor_key.as_bytes()))
+    }
 }
 
 /// The answer to a [`ShardRequest`].

@@ -7,10 +7,12 @@ use proffer_engine::budget::message::AccountId;
 use proffer_engine::decide::analysis::audience::Audience;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, OptOut, Symbol, TenantId};
+use proffer_engine::profile::apply::visitors::visitor_key_of;
 use proffer_engine::profile::command::{Counted, Position, TakeAccount};
 use proffer_engine::profile::records::LogOffset;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::state::merges::{LoggedId, Merges};
+use proffer_engine::profile::state::suppression::parse_hashed_id;
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
@@ -227,6 +229,7 @@ fn find_histories(state: &ShardState, tenant: &TenantId, scopes: &[HistoryScope]
     let needs_profiles = |scope: &HistoryScope| match *scope {
         HistoryScope::OptOut(target, counts_outcomes) => counts_outcomes && matches!(target, OptOut::Offer(_)),
         HistoryScope::Rows(_) | HistoryScope::Counts(_) | HistoryScope::AnyOffer => true,
+        HistoryScope::Visitors(_) | HistoryScope::Erased(_) => false,
     };
     let mut unseen = BTreeSet::<HistoryScope>::new();
     unseen.extend(scopes.iter().copied().filter(needs_profiles));
@@ -240,11 +243,15 @@ fn find_histories(state: &ShardState, tenant: &TenantId, scopes: &[HistoryScope]
         }
     }
 
-    let opted_out = state.opt_out_scopes(tenant);
-    let has_history = |scope: &HistoryScope| {
-        matches!(scope, HistoryScope::OptOut(target, _) if opted_out.contains(target))
-            || needs_profiles(scope) && !unseen.contains(scope)
-    };
+    let mut opted_out = BTreeSet::new();
+    for (id, target) in state.all_opt_outs(tenant) {
+        opted_out.extend([false, true].map(|counts_outcomes| HistoryScope::OptOut(target, counts_outcomes)));
+        opted_out.extend(visitor_key_of(id).map(HistoryScope::of_visitors));
+        opted_out.extend(parse_hashed_id(id).map(|_| HistoryScope::Erased(target)));
+    }
+
+    let has_history =
+        |scope: &HistoryScope| opted_out.contains(scope) || needs_profiles(scope) && !unseen.contains(scope);
     let found = scopes.iter().zip(0..).filter(|&(scope, _)| has_history(scope));
     found.map(|(_, place)| place).take(HISTORIES_LISTED_MAX).collect()
 }

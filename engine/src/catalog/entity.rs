@@ -111,6 +111,8 @@ pub(crate) struct Deletion<'a> {
     pub(crate) actor: &'a Actor,
     /// True if the request has `?force=true`.
     pub(crate) force: bool,
+    /// True if profiles hold data of the entity, such as opt-outs.
+    pub(crate) has_history: bool,
 }
 
 /// The data available to [`Authored::check`].

@@ -259,6 +259,11 @@ impl TenantCatalog {
         self.sites.iter().find(|site| site.body.site_key == site_key)
     }
 
+    /// Returns the sites whose visitors are stored under `visitor_key`. O(sites).
+    pub fn sites_of_visitors(&self, visitor_key: &str) -> impl Iterator<Item = &Arc<Entity<SiteRowKey, Site>>> {
+        self.sites.iter().filter(move |site| site.body.visitor_key() == visitor_key)
+    }
+
     /// Returns the placement in `channel` whose authored `key`, id or name is `reference`.
     pub fn placement(&self, channel: ChannelKey, reference: &str) -> Option<&Arc<Entity<PlacementKey, Placement>>> {
         if let Some(key) = self.index.placement_keys.get(&(channel.index(), reference.to_owned())) {

@@ -17,6 +17,9 @@ record! {
         pub kind: SiteKind => "kind",
         /// The public id that pages send: alloy's datastream id, or Kevel's network number as text. Unique in the cluster.
         pub site_key: String => "siteKey",
+        /// The part of the visitors' ids that names the site: `visitor:{visitorKey}:{id}`. It cannot be changed. Sites with
+        /// the same key share their visitors, so give a site the key of the one that it replaces. Default: the first `siteKey`.
+        pub visitor_key: Option<String> => "visitorKey" = None,
         /// The origins of the pages, such as `https://www.shop.example` or `https://*.shop.example`.
         pub allowed_origins: Vec<String> => "allowedOrigins" = Vec::new(),
         /// The host names under which the site answers, such as `offers.shop.example`. Other tenants' sites do not answer there.
@@ -130,6 +133,11 @@ record! {
 }
 
 impl Site {
+    /// Returns the key under which the site's visitors are stored.
+    pub fn visitor_key(&self) -> &str {
+        self.visitor_key.as_deref().unwrap_or(&self.site_key)
+    }
+
     /// Returns true if the site's pages may send shop events, such as Promotion Viewed or Order Completed.
     pub fn tracks_shop_events(&self, settings: &Settings) -> bool {
         self.tracked_events.iter().any(|tracked| settings.shop_event(&tracked.event).is_some())

@@ -249,19 +249,19 @@ impl Sender<'_> {
         )
     }
 
-    /// Returns the key of the site that a server's message names, or else of the tenant's only site.
-    fn site_key(self, message: &Message) -> Option<String> {
+    /// Returns the `visitorKey` of the site that a server's message names, or else the one that all sites have.
+    fn visitor_key(self, message: &Message) -> Option<String> {
         let catalog = &self.ctx.view.catalog;
         let named = message.json.at("context").at("siteKey").as_id().and_then(|key| catalog.site(&key));
 
         let mut sites = catalog.sites().iter();
-        let only = sites.next().filter(|_| sites.next().is_none());
-        named.or(only).map(|site| site.body.site_key.clone())
+        let only = sites.next().filter(|first| sites.all(|site| site.body.visitor_key() == first.body.visitor_key()));
+        named.or(only).map(|site| site.body.visitor_key().to_owned())
     }
 
     /// Returns the profile id for an `anonymousId` that a server sends.
     fn servers_visitor(self, message: &Message, id: &str) -> Arc<str> {
-        format!("{VISITOR_PREFIX}{}:{id}", self.site_key(message).unwrap_or_default()).into()
+        format!("{VISITOR_PREFIX}{}:{id}", self.visitor_key(message).unwrap_or_default()).into()
     }
 
     /// Returns the person that `id` names. In a page, only a customer token names a customer.
@@ -505,7 +505,7 @@ impl Sender<'_> {
 
         // Any page can create a site's visitor under a customer's id. A forged cookie looks the same,
         // and choosing the customer would merge them into the forger.
-        if is_customer && self.site_key(message).is_some() {
+        if is_customer && self.visitor_key(message).is_some() {
             return Err(Problem::invalid(
                 "/previousId",
                 "names both a customer and a visitor; for the visitor, also send it as anonymousId, and for the \

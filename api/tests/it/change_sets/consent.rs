@@ -347,7 +347,13 @@ async fn a_site_whose_slots_leave_a_channel_gets_a_warning() {
     assert!(warns(&refilled, "channel fax", "1 site (Shop)"), "{refilled}");
 
     let renamed = shop.put("sites/Shop", json!({"siteKey": "other-key"})).await;
-    assert!(lapses(&renamed) == 1 && renamed.to_string().contains("old siteKey"), "{renamed}");
+    assert!(lapses(&renamed) == 0 && renamed["visitorKey"] == "shop-key", "{renamed}");
+    assert_refused(&shop.by(Role::Admin, "PUT", "sites/Shop", json!({"visitorKey": "other"})).await, 409, "visitorKey");
+
+    let twin = |key: &str| json!({"name": key, "kind": "proffer", "siteKey": key, "allowedOrigins": origins});
+    let heir = json!({"name": "heir", "kind": "proffer", "siteKey": "heir", "allowedOrigins": origins, "visitorKey": "shop-key"});
+    assert_eq!(lapses(&shop.post("sites", heir).await), 0);
+    assert_eq!(lapses(&shop.post("sites", twin("stranger")).await), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -369,13 +375,61 @@ async fn a_site_that_identifies_people_differently_keeps_their_opt_outs_or_warns
     }
 
     let deletion = json!({"kind": "sites", "id": "shop", "delete": true, "force": true});
-    for (key, cause) in [("shop", "anonymous visitors"), ("store", "old siteKey")] {
+    for (key, cause) in [("shop", "anonymous visitors"), ("store", "visitorKey")] {
         let set = shop.draft(Role::Admin, json!([deletion, {"kind": "sites", "set": site(key)}])).await;
         assert!(lapses(&set) == 1 && set.to_string().contains(cause), "{set}");
     }
+}
 
-    assert_eq!(shop.by(Role::Admin, "DELETE", "sites/shop", Value::Null).await.status, 204);
-    assert_eq!(lapses(&shop.post("sites", site("store")).await), 1);
+#[tokio::test(start_paused = true)]
+async fn no_route_deletes_the_last_site_of_visitors_who_opted_out() {
+    for is_erased in [false, true] {
+        let shop = shop_with_newsletter().await;
+        let site =
+            |key: &str| json!({"name": key, "kind": "proffer", "siteKey": key, "slots": [{"activityId": "News"}]});
+        let creation = shop.publish(json!([{"kind": "sites", "set": site("shop")}])).await;
+        shop.import(json!({"opt-outs": [{"customerId": "visitor:shop:ann", "scope": "channel", "id": "mail"}]})).await;
+        if is_erased {
+            shop.node.ok("DELETE", "/api/v1/profiles/visitor:shop:ann", "").await;
+        }
+
+        assert_refused(&shop.by(Role::Admin, "DELETE", "sites/shop", Value::Null).await, 409, "visitorKey");
+
+        let deletion = json!({"kind": "sites", "id": "shop", "delete": true});
+        let set = shop.draft(Role::Admin, json!([deletion, {"kind": "sites", "set": site("store")}])).await;
+        assert!(set["warnings"].to_string().contains("PUBLISHING WILL BE REFUSED"), "{set}");
+        assert_refused(&shop.try_action(Role::Admin, &set, "publish", Value::Null).await, 409, "visitorKey");
+
+        shop.act(Role::Admin, &creation, "revert", Value::Null).await;
+        assert_eq!(shop.get("sites/shop").await["status"], "paused");
+
+        let mut heir = site("store");
+        heir["visitorKey"] = json!("shop");
+        let set = shop.draft(Role::Admin, json!([deletion, {"kind": "sites", "set": heir}])).await;
+        assert!(lapses(&set) == 0 && !set["warnings"].to_string().contains("REFUSED"), "{set}");
+        let published = shop.act(Role::Admin, &set, "publish", Value::Null).await;
+        for (visitor, offers) in [("ann", 0), ("ben", 1)] {
+            let request = json!({"visitor": visitor, "slots": ["news"]}).to_string();
+            let answer = shop.node.ok("POST", "/web/v1/store/decide", &request).await;
+            assert_eq!(answer["slots"]["news"].as_array().unwrap().len(), offers, "{answer}");
+        }
+
+        shop.act(Role::Admin, &published, "revert", Value::Null).await;
+        assert_eq!(shop.get("sites/shop").await["visitorKey"], "shop");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_site_that_returns_gets_no_warning() {
+    let shop = shop_with_newsletter().await;
+    shop.post(
+        "sites",
+        json!({"name": "shop", "kind": "proffer", "siteKey": "shop", "slots": [{"activityId": "News"}]}),
+    )
+    .await;
+
+    let deletion = shop.publish(json!([{"kind": "sites", "id": "shop", "delete": true}])).await;
+    assert_eq!(lapses(&shop.act(Role::Admin, &deletion, "revert", Value::Null).await), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,7 +17,7 @@ use super::{assert_refused, path};
 use crate::node::{Node, PausedRuntime, Reply};
 
 /// Returns the bytes from which one case of a law draws its choices.
-pub(super) fn random_bytes(law: &str, seed: u32) -> Vec<u8> {
+pub fn random_bytes(law: &str, seed: u32) -> Vec<u8> {
     eprintln!("seed {seed}");
     (0..512).flat_map(|index| xxh3_64(format!("{law} {seed} {index}").as_bytes()).to_le_bytes()).collect()
 }

@@ -10,7 +10,7 @@ mod edits;
 mod end_state;
 mod importing;
 mod large;
-mod laws;
+pub mod laws;
 mod past;
 mod reverting;
 mod studio;

@@ -6,10 +6,12 @@ use std::time::Duration;
 use proffer_cluster::ports::testing::MemoryNetwork;
 use proffer_cluster::requests::LeaderLocation;
 use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_fuzz::{Choices, soak};
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::node::in_batches;
+use crate::change_sets::laws::random_bytes;
+use crate::node::{PausedRuntime, in_batches};
 
 const GPC: &[(&str, &str)] = &[("Sec-GPC", "1")];
 const SET_CONSENT: &str = "/ee/v1/privacy/set-consent?configId=stream";
@@ -435,5 +437,77 @@ async fn a_new_placement_cannot_move_a_call_without_a_channel_to_another_channel
         shop.node.ok("POST", "/api/v1/import?wait=all", &json!({"placements": [shadow]}).to_string()).await;
         let refused = shop.node.call("POST", "/api/v1/recommend", &call).await.json().to_string();
         assert!(refused.contains("exists in several channels"), "{refused}");
+    }
+}
+
+/// The user keys in the law of sites. The second is too long to be stored as it is.
+fn browsers() -> [String; 3] {
+    ["kim".to_owned(), "x".repeat(250), "lee".to_owned()]
+}
+
+/// A Kevel site as the reference knows it. Sites that took over from each other have the same `lineage`.
+struct KnownSite {
+    name: String,
+    key: u32,
+    lineage: u32,
+}
+
+/// Rekeys, replaces and deletes sites at random, while visitors opt out.
+async fn check_sites(mut choices: Choices<'_>) {
+    let shop = Shop::plain().await;
+    let admin = async |method, path: &str, body: Value| {
+        shop.node.call(method, &format!("/api/v1/{path}"), &body.to_string()).await.status.as_u16()
+    };
+    let mut sites = Vec::<KnownSite>::new();
+    let mut opted_out = BTreeSet::new();
+
+    for key in 100..130 {
+        let place = choices.below(sites.len() + 1);
+        let mut body = json!({"name": key.to_string(), "kind": "kevel", "siteKey": key.to_string(),
+            "allowedOrigins": [ORIGIN], "callsPerSecondPerAddress": 0, "slots": [{"activityId": "Hero", "adType": 5}]});
+
+        match (sites.get_mut(place), choices.below(5)) {
+            (None, _) => {
+                assert_eq!(admin("POST", "sites", body).await, 201);
+                sites.push(KnownSite { name: key.to_string(), key, lineage: key });
+            }
+            (Some(site), 0) => {
+                let line = json!({"name": site.name, "siteKey": key.to_string()});
+                let path = if choices.below(2) == 0 { "import/sites" } else { "import/sites?replace=true" };
+                assert_eq!(admin("POST", path, line).await, 200);
+                site.key = key;
+            }
+            (Some(&mut KnownSite { lineage, .. }), 1) => {
+                body["visitorKey"] = json!(lineage.to_string());
+                assert_eq!(admin("POST", "sites", body).await, 201);
+                sites.push(KnownSite { name: key.to_string(), key, lineage });
+            }
+            (Some(&mut KnownSite { lineage, .. }), 2) => {
+                let is_last = sites.iter().filter(|site| site.lineage == lineage).count() == 1;
+                let is_needed = is_last && opted_out.iter().any(|(known, _)| *known == lineage);
+                let status = admin("DELETE", &format!("sites/{}", sites[place].name), Value::Null).await;
+                assert_eq!(status, if is_needed { 409 } else { 204 });
+                if !is_needed {
+                    sites.remove(place);
+                }
+            }
+            (Some(site), _) => {
+                let browser = choices.pick(&browsers()).clone();
+                assert_eq!(shop.get(&format!("/udb/{}/optout/i.gif?userKey={browser}", site.key)).await.status, 200);
+                opted_out.insert((site.lineage, browser));
+            }
+        }
+
+        for (site, browser) in sites.iter().flat_map(|site| browsers().map(|browser| (site, browser))) {
+            let ads = shop.ads(&browser, json!({"networkId": site.key})).await;
+            assert_eq!(ad_name(&ads[0]).is_empty(), opted_out.contains(&(site.lineage, browser)), "step {key}");
+        }
+    }
+}
+
+#[test]
+fn a_visitors_opt_out_holds_on_its_site_and_its_successors_under_every_key() {
+    for seed in 0..soak(3) {
+        PausedRuntime::new().block_on(check_sites(Choices::new(&random_bytes("sites", seed))));
     }
 }

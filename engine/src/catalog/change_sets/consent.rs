@@ -5,6 +5,7 @@ use super::{Content, Subject, Write, moves, revokes};
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::model::Status;
+use crate::model::site::Site;
 
 /// Maximum number of names that get a warning of their own.
 const NAMES_LISTED_MAX: usize = 10;
@@ -50,9 +51,24 @@ impl Content {
         warnings.take(NAMES_LISTED_MAX).collect()
     }
 
+    /// Returns true if `write` deletes a site whose visitors stay with another site, once the writes are applied to `live`.
+    pub fn passes_visitors_on(&self, write: &Write, live: &TenantCatalog) -> bool {
+        let Some(key) = write.old.visitor_key() else { return false };
+        let is_untouched = |id: &String| self.write(&Subject::Entity(EntityKind::Site, id.clone())).is_none();
+
+        live.sites_of_visitors(key).any(|site| is_untouched(&site.id))
+            || self.writes_of(EntityKind::Site).any(|other| other.new.visitor_key() == Some(key))
+    }
+
     /// Returns the writes that exclude an offer, or revoke a site's tokens or trust. O(writes).
     pub fn revocations(&self) -> impl Iterator<Item = &Write> {
         self.writes().filter(|write| write.has_revocation())
+    }
+}
+
+impl Version {
+    fn visitor_key(&self) -> Option<&str> {
+        if let Version::Entity(AnyEntity::Site(site), _) = self { Some(site.body.visitor_key()) } else { None }
     }
 }
 
@@ -97,8 +113,8 @@ fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: &[Edit<'_>]
         warnings.push("further names change, and OPT-OUTS DO NOT FOLLOW A NAME; check each one".to_owned());
     }
 
-    warnings.extend(edits.iter().filter_map(|edit| retired_site_key(after, *edit)));
-    warnings.extend(edits.iter().filter_map(|edit| successor_of_deleted_site(before, *edit)));
+    warnings.extend(edits.iter().filter_map(|edit| abandoned_visitors(after, *edit)));
+    warnings.extend(edits.iter().filter_map(|edit| separate_visitors(before, after, *edit)));
     warnings.extend(edits.iter().filter_map(|edit| unidentified_customers(before, *edit)));
     warnings.extend(moves::warnings_of(before, after, edits));
     warnings
@@ -143,52 +159,62 @@ fn freed_channel_name(after: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<
     })
 }
 
-/// Returns a warning if a `siteKey` goes out of use. It is part of the id of each visitor, so no other site knows their opt-outs.
-fn retired_site_key(after: &TenantCatalog, (_, old, _): Edit<'_>) -> Option<String> {
+/// Returns a warning if some visitors lose their last active site, or their last site of any status.
+fn abandoned_visitors(after: &TenantCatalog, (_, old, _): Edit<'_>) -> Option<String> {
     let Version::Entity(AnyEntity::Site(old), _) = old else { return None };
-    let key = &old.body.site_key;
-    let was_active = old.body.status == Status::Active;
-    let is_retired = after.site(key).is_none_or(|site| was_active && site.body.status != Status::Active);
+    let key = old.body.visitor_key();
+    let is_served = after.sites_of_visitors(key).any(|site| site.body.status == Status::Active);
+    let is_gone = after.sites_of_visitors(key).next().is_none();
 
-    is_retired.then(|| {
+    (is_gone || old.body.status == Status::Active && !is_served).then(|| {
         format!(
-            "visitors who opted out on the site {:?} CAN BE CONTACTED AGAIN under any other key, because their ids contain \
-             the old siteKey {key:?}; if its pages get a new key, export their opt-outs and import them under that key",
+            "visitors who opted out on the site {:?} CAN BE CONTACTED AGAIN if its pages move to a site with other \
+             visitors; create its successor with the visitorKey {key:?}",
             old.body.name
         )
     })
 }
 
-/// Returns a warning if a site with a new key may replace a deleted one. A `DELETE` has no body that could have warned.
-fn successor_of_deleted_site(before: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<String> {
-    let (Version::Absent, Version::Entity(AnyEntity::Site(new), _)) = (old, new) else { return None };
-    let (_, deleted) = before.sites().memory();
-    let (_, id) = deleted.into_iter().rfind(|(_, id)| **id != new.id && !before.has_id(EntityKind::Site, id))?;
+/// Returns a warning if a site begins to serve the pages of another one, but does not share that site's visitors.
+fn separate_visitors(before: &TenantCatalog, after: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<String> {
+    let Version::Entity(AnyEntity::Site(new), _) = new else { return None };
+    let is_beside = |site: &Site, other: &Site| {
+        let shares_origin = site.allowed_origins.iter().any(|origin| other.allowed_origins.contains(origin));
+        site.kind == other.kind && shares_origin && site.visitor_key() != other.visitor_key()
+    };
+    let was_beside =
+        |other: &Site| matches!(old, Version::Entity(AnyEntity::Site(old), _) if is_beside(&old.body, other));
 
-    (!before.has_served(&new.body.site_key)).then(|| {
-        format!(
-            "if the site {:?} replaces a deleted one, such as {id}, visitors who opted out there CAN BE CONTACTED AGAIN; \
-             use the old siteKey, or export their opt-outs and import them under the new key",
-            new.body.name
-        )
-    })
+    // A site that the same write deletes has its own warning.
+    let others = after.sites().iter().filter(|other| before.has_id(EntityKind::Site, &other.id));
+    let other = others.map(|other| &other.body).find(|other| is_beside(&new.body, other) && !was_beside(other))?;
+    Some(format!(
+        "visitors who opted out on the site {:?} CAN BE CONTACTED AGAIN on the site {:?}, which allows the same origin; \
+         to share their opt-outs, create the site with the visitorKey {:?} instead",
+        other.name,
+        new.body.name,
+        other.visitor_key()
+    ))
 }
 
 /// Returns a warning if a site stops accepting the plain ids by which its pages identify customers, or takes
-/// over the `siteKey` of another site, whose tokens it does not accept.
+/// over the `siteKey` of another site, whose tokens and visitors it does not know.
 fn unidentified_customers(before: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<String> {
     let Version::Entity(AnyEntity::Site(new), _) = new else { return None };
     let is_revoked = match old {
         Version::Entity(AnyEntity::Site(old), _) if old.body.site_key == new.body.site_key => {
             old.body.trust_claimed_ids && !new.body.trust_claimed_ids
         }
+        // A site that returns accepts its tokens again.
+        Version::Absent if before.sites().is_id_used(&new.id) => before.site(&new.body.site_key).is_some(),
         _ => before.has_served(&new.body.site_key),
     };
 
     is_revoked.then(|| {
         format!(
             "customers who opted out CAN BE CONTACTED AGAIN on the site {:?}, if its pages send plain ids or the tokens \
-             of another site, which now name anonymous visitors; have your server issue new customer tokens",
+             of another site, which now name anonymous visitors, or the visitor ids of a site with another visitorKey; \
+             have your server issue new customer tokens",
             new.body.name
         )
     })

@@ -186,6 +186,11 @@ impl TenantCatalog {
         self.last_channels.get(&hash_of(EntityKind::Site, site_key)).is_some()
     }
 
+    /// Returns the ids of the channels that the slots of the site with this id are on.
+    pub fn channels_of_site<'a>(&'a self, id: &'a str) -> BTreeSet<&'a str> {
+        Directory::of(self).channels(EntityKind::Site, id)
+    }
+
     /// Remembers the channels of all addresses. Call it once for a revision that writes a placement, an activity or a
     /// site, because no request sees the states within a change set.
     pub(crate) fn remember_addresses(&mut self) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::catalog::Catalog;
 use crate::catalog::command::Op;
-use crate::catalog::entity::{Authored, Context, Deletion, Findings, entity_ref_of, resolve};
+use crate::catalog::entity::{Authored, Context, Deletion, FORCE_REMEDY, Findings, entity_ref_of, resolve};
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::outcomes::OPT_OUT;
 use crate::catalog::refusal::{Refusal, shown};
@@ -46,12 +46,15 @@ impl Authored for Site {
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         if !is_plain_word(&self.site_key) {
-            faults.add_at("siteKey", format!("must be 1 to {SITE_KEY_BYTES_MAX} letters, digits, dots, - or _"));
+            faults.add_at("siteKey", not_plain_word());
         }
         if tenant.sites.iter().any(|other| other.body.site_key == self.site_key && Some(other.key) != context.key()) {
             findings.dependent.add_at("siteKey", taken(&self.site_key));
         }
 
+        check_visitor_key(self, context, findings);
+
+        let faults = &mut findings.faults;
         check_origins(self, faults);
         check_hosts(self, context, faults);
         text::check_words("claimedAttributes", &self.claimed_attributes, SITE_ITEMS_MAX, faults);
@@ -132,6 +135,16 @@ impl Authored for Site {
                  droppedReports first",
             );
         }
+
+        let key = row.body.visitor_key();
+        let has_heir = deletion.tenant.sites_of_visitors(key).any(|other| other.key != row.key);
+        if deletion.has_history && !has_heir && !deletion.force {
+            let message = format!(
+                "the site's visitors have opt-outs, which no other site would honor; archive the site, \
+                 or first create its successor with the visitorKey {key:?}, or {FORCE_REMEDY}"
+            );
+            findings.conflicts.add_at("force", message);
+        }
     }
 }
 
@@ -139,6 +152,27 @@ impl Authored for Site {
 fn is_plain_word(text: &str) -> bool {
     (1..=SITE_KEY_BYTES_MAX).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'))
+}
+
+/// Fills in the `visitorKey`, and refuses to change it: the visitors' opt-outs are stored under it.
+fn check_visitor_key(site: &mut Site, context: &Context<'_, Site>, findings: &mut Findings) {
+    let stored = context.before.map(|row| row.body.visitor_key());
+    match (site.visitor_key.as_deref(), stored) {
+        (None, _) => site.visitor_key = Some(stored.unwrap_or(&site.site_key).to_owned()),
+        (Some(sent), None) if !is_plain_word(sent) => findings.faults.add_at("visitorKey", not_plain_word()),
+        (Some(sent), Some(stored)) if sent != stored => findings.conflicts.add_at(
+            "visitorKey",
+            format!(
+                "cannot be changed from {stored:?}, because visitors would lose their opt-outs; \
+                 omit it, or create another site"
+            ),
+        ),
+        (Some(_), _) => {}
+    }
+}
+
+fn not_plain_word() -> String {
+    format!("must be 1 to {SITE_KEY_BYTES_MAX} letters, digits, dots, - or _")
 }
 
 fn taken(site_key: &str) -> String {

@@ -198,7 +198,10 @@ fn check_target<T: Authored>(
     if options.has_history && !options.force && T::KIND == EntityKind::Offer {
         conflicts
             .add_at("force", format!("the offer has impressions, outcomes or opt-outs; archive it, or {FORCE_REMEDY}"));
-    } else if options.has_history && data.is_none() && !(options.force && stamp.actor.admin) {
+    } else if options.has_history
+        && EntityKind::WITH_OPT_OUTS.contains(&T::KIND)
+        && !(options.force && stamp.actor.admin)
+    {
         // A new entity of the same name would start without the opt-outs.
         let noun = T::KIND.noun();
         conflicts.add_at("force", format!("the {noun} has opt-outs; archive it, or have an admin {FORCE_REMEDY}"));
@@ -216,7 +219,9 @@ fn check_target<T: Authored>(
         );
         conflicts.add_at("force", message);
     }
-    T::check_deletion(row, &Deletion { tenant, actor: stamp.actor, force: options.force }, &mut findings);
+
+    let DeleteOptions { force, has_history } = options;
+    T::check_deletion(row, &Deletion { tenant, actor: stamp.actor, force, has_history }, &mut findings);
 
     // The entity's users come first, because `force` does not get past them.
     if let Some(data) = data {

@@ -1,8 +1,5 @@
 //! Lists all opt-outs of a shard, and adds exported ones to a restored shard (docs/adr/0058).
 
-use std::collections::BTreeSet;
-
-use crate::collections::CollectByInsert;
 use crate::keys::{CustomerId, OptOut, TenantId};
 use crate::model::settings::quotas::Quotas;
 use crate::profile::apply::draft::Draft;
@@ -50,9 +47,9 @@ impl ShardState {
         })
     }
 
-    /// Returns the scopes that any id of the tenant has opted out of. O(profiles · log).
-    pub fn opt_out_scopes(&self, tenant: &TenantId) -> BTreeSet<OptOut> {
-        self.used_slots().flat_map(|slot| self.opt_outs_in(tenant, slot)).map(|(_, scope)| scope).collect_by_insert()
+    /// Returns all opt-outs of a tenant, each with its id. An erased id appears as its hash. O(profiles).
+    pub fn all_opt_outs(&self, tenant: &TenantId) -> impl Iterator<Item = (&str, OptOut)> {
+        self.used_slots().flat_map(|slot| self.opt_outs_in(tenant, slot))
     }
 
     /// Returns each alias that ends because it or its person `is_erased`, with the person's opt-outs and orders.

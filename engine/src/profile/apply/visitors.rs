@@ -23,6 +23,11 @@ use crate::time::{DAY_MS, Day, SECOND_MS, Timestamp};
 /// The prefix of the profile ids of a site's anonymous visitors.
 pub const VISITOR_PREFIX: &str = "visitor:";
 
+/// Returns the `visitorKey` in a visitor's profile id; `None` for any other id.
+pub fn visitor_key_of(id: &str) -> Option<&str> {
+    Some(id.strip_prefix(VISITOR_PREFIX)?.split_once(':')?.0)
+}
+
 impl CustomerId {
     /// Returns true if the id begins with [`VISITOR_PREFIX`].
     pub fn is_visitor(&self) -> bool {
