@@ -264,6 +264,10 @@ pub const SIGN_INS_PER_HOUR: u32 = 20;
 pub const CONSENTS_PER_HOUR_PER_ADDRESS: u32 = 600;
 /// Maximum number of opt-outs of new visitors per hour for a whole site.
 pub const CONSENTS_PER_HOUR: u32 = 36_000;
+/// Maximum number of calls per second from one address whose opt-outs are read although they get no decision.
+pub const OPT_OUT_CHECKS_PER_SECOND_PER_ADDRESS: u32 = 200;
+/// Maximum number of calls per second of one tenant whose opt-outs are read although they get no decision.
+pub const OPT_OUT_CHECKS_PER_SECOND: u32 = 4_000;
 /// Time for which a node retries the outcomes of a site's call.
 pub const OUTCOME_PATIENCE: Duration = Duration::from_secs(30);
 /// Pause between two attempts to store the outcomes of a site's call.

@@ -1,12 +1,13 @@
-//! Makes decisions for web pages. A call that is refused or fails gets the fallback offers instead of an error.
+//! Makes decisions for web pages. A call that is refused or fails gets the fallback offers or none, but no error.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use proffer_cluster::Error;
 use proffer_cluster::catalog::view::TenantView;
 use proffer_cluster::requests::{Call, CallKey, Decided};
 use proffer_engine::decide::request::{EarlierChoice, Explain, Readable, Request, SlotRequest, SlotTarget};
-use proffer_engine::keys::{ActivityKey, CreativeKey, OfferKey};
+use proffer_engine::keys::{ActivityKey, CreativeKey, CustomerId, OfferKey, OptOut};
 use proffer_engine::model::activity::Activity;
 use proffer_engine::model::creative::Creative;
 use proffer_engine::model::creative::template::Escape;
@@ -36,6 +37,8 @@ pub(super) type ActivityRow = Entity<ActivityKey, Activity>;
 /// A page's request for offers, with its names resolved.
 pub(super) struct Question<'a> {
     pub(super) person: &'a Person,
+    /// True if the person is a visitor whose id this call has drawn.
+    pub(super) is_new: bool,
     /// The browser's visitor id, if the call has one in addition to the person's id.
     pub(super) browser: Option<&'a str>,
     /// The requested activities, each with its maximum number of offers.
@@ -60,6 +63,7 @@ impl<'a> Question<'a> {
         let (context, blocked) = Default::default();
         Question {
             person,
+            is_new: false,
             browser: None,
             slots,
             context,
@@ -141,7 +145,7 @@ impl Visit {
         }
         let (offers, degraded) = match self.ask_shard(&mut question).await {
             Ok(answer) => answer,
-            Err(reason) => (Box::pin(self.fall_back(&question, reason != Degraded::Rate)).await, Some(reason)),
+            Err(reason) => (Box::pin(self.degrade(&question, reason)).await, Some(reason)),
         };
 
         let meters = &self.ctx.app.site_meters;
@@ -180,7 +184,6 @@ impl Visit {
         let Some((ref person, opt_outs)) = recipient else { return Ok((self.no_offers(), None)) };
         let Person { customer, proof, .. } = person;
         let is_anonymous = proof.is_anonymous();
-        let has_other_opt_outs = !opt_outs.is_empty();
 
         let beside = question.beside.iter().filter_map(|offers| offers.decided.as_ref());
         let earlier: Vec<_> = beside.clone().flat_map(choices).collect();
@@ -219,17 +222,13 @@ impl Visit {
             Ok((decided, reason)) => {
                 Ok((self.offers_of(decided, person, &call), reason.or(self.is_bot.then_some(Degraded::Bot))))
             }
-            Err(Error::QuotaExceeded(_) | Error::ProfileFull) => {
-                // The fallback offers come without a decision, which would have checked them against the opt-outs.
-                let found = Box::pin(self.own_profile(person)).await.map_err(|_| Degraded::Room)?;
-                match has_other_opt_outs || !found.opt_outs().is_empty() {
-                    true => Ok((self.no_offers(), Some(Degraded::Room))),
-                    false => Err(Degraded::Room),
-                }
-            }
+            Err(Error::QuotaExceeded(_) | Error::ProfileFull) => Err(Degraded::Room),
             Err(error) => {
                 let error = for_operator(&error);
-                self.warn("error", format_args!("a decision failed, so the page gets fallback offers: {error}"));
+                self.warn(
+                    "error",
+                    format_args!("a decision failed, so the page gets fallback offers or none: {error}"),
+                );
                 Err(Degraded::Failure)
             }
         }
@@ -272,6 +271,37 @@ impl Visit {
             // The tokens of a dry run count nothing, whoever sends them back.
             decision: (!self.is_bot).then_some(decision),
         }
+    }
+
+    /// Answers a call that got no decision. It gets the fallback offers only if none of its ids can have opted out of them.
+    async fn degrade(&self, question: &Question<'_>, reason: Degraded) -> Offers {
+        let is_within_rates = reason != Degraded::Rate;
+        let ids = self.known_ids(question);
+        if !ids.is_empty() && !is_within_rates && self.take(Limited::OptOutChecks).is_none() {
+            return self.no_offers();
+        }
+
+        let channels = self.opt_outs();
+        let may_apply = |opt_out: &OptOut| !matches!(opt_out, OptOut::Channel(_)) || channels.contains(opt_out);
+        for id in ids {
+            let found = self.ctx.handle().find_profile(self.ctx.tenant(), &id, self.ctx.deadline).await;
+            if !found.is_ok_and(|found| !found.opt_outs().iter().any(may_apply)) {
+                return self.no_offers();
+            }
+        }
+        self.fall_back(question, is_within_rates).await
+    }
+
+    /// Returns the ids whose opt-outs apply to a call, as in [`Visit::recipient`]. A new visitor has none.
+    fn known_ids(&self, question: &Question<'_>) -> BTreeSet<CustomerId> {
+        let Person { customer, proof, .. } = question.person;
+        let claimed = (*proof == Proof::Claimed).then_some(&*customer.0);
+
+        let mut ids = BTreeSet::new();
+        ids.extend((!question.is_new).then(|| customer.clone()));
+        ids.extend(question.browser.into_iter().chain(claimed).map(|id| self.visitor(id).customer));
+        ids.extend(self.former_customer.get().cloned());
+        ids
     }
 
     /// Returns the fallback offers without a decision. A node without a lease returns none: it may miss an exclusion.

@@ -26,7 +26,8 @@ use crate::context::request::RequestContext;
 use crate::ids::random_bits;
 use crate::limits::{
     CONSENTS_PER_HOUR, CONSENTS_PER_HOUR_PER_ADDRESS, CUSTOMER_ID_BYTES_MAX, HOST_BYTES_MAX, NAME_BYTES_MAX,
-    OPT_OUT_PATIENCE, OUTCOMES_PER_DECISION, SIGN_INS_PER_HOUR,
+    OPT_OUT_CHECKS_PER_SECOND, OPT_OUT_CHECKS_PER_SECOND_PER_ADDRESS, OPT_OUT_PATIENCE, OUTCOMES_PER_DECISION,
+    SIGN_INS_PER_HOUR,
 };
 use crate::problem::Problem;
 use crate::tokens::site::{CustomerToken, Sealed, SiteCipher};
@@ -105,12 +106,43 @@ impl Proof {
     }
 }
 
+/// The reason why a customer token does not identify its customer.
+enum TokenDefect {
+    /// The token is forged, damaged or of another site.
+    Foreign,
+    /// The site's `tokenVersion` has been raised.
+    OldVersion,
+    RevokedIssuer,
+    /// The token has only expired. It can still opt this person out.
+    Expired(Person),
+}
+
+impl TokenDefect {
+    /// Returns the defect and its remedy, for the log.
+    fn advice(&self) -> &'static str {
+        match self {
+            TokenDefect::Foreign => {
+                "is damaged or for a different site; issue tokens for this site, and pass them on unchanged"
+            }
+            TokenDefect::OldVersion => {
+                "was revoked by a change of the site's tokenVersion; have your server issue a new token"
+            }
+            TokenDefect::RevokedIssuer => {
+                "was issued with an API key that is now revoked; have your server issue a new token"
+            }
+            TokenDefect::Expired(_) => "has expired; have your server renew tokens before they expire",
+        }
+    }
+}
+
 /// An action that is rate-limited for a site and its callers.
-#[derive(Clone, Copy, Debug, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Limited {
     Calls,
     Outcomes,
     Consents,
+    /// Reading the opt-outs of a call that is over another rate limit.
+    OptOutChecks,
 }
 
 impl Visit {
@@ -189,21 +221,30 @@ impl Visit {
         self.verify(token).ok()
     }
 
-    /// Returns the customer that a customer token identifies, or the token's defect and its remedy.
-    fn verify(&self, token: &str) -> Result<Person, &'static str> {
-        let foreign = "is damaged or for a different site; issue tokens for this site, and pass them on unchanged";
-        let CustomerToken { customer, issued_at, expires_at, has_profile_access, issuer, version } =
-            self.cipher().open(token).ok_or(foreign)?;
+    /// Returns the customer that a customer token can opt out; `None` if the token is forged or revoked.
+    /// An expired token is enough, because open pages and links in mails outlive their tokens.
+    pub(super) fn opting_out(&self, token: &str) -> Option<Person> {
+        match self.verify(token) {
+            Ok(person) | Err(TokenDefect::Expired(person)) => Some(person),
+            Err(TokenDefect::Foreign | TokenDefect::OldVersion | TokenDefect::RevokedIssuer) => None,
+        }
+    }
 
-        let defect = if self.ctx.now() >= expires_at {
-            "has expired; have your server renew tokens before they expire"
-        } else if version != self.site.body.token_version {
-            "was revoked by a change of the site's tokenVersion; have your server issue a new token"
+    /// Returns the customer that a customer token identifies, or the token's defect.
+    fn verify(&self, token: &str) -> Result<Person, TokenDefect> {
+        let CustomerToken { customer, issued_at, expires_at, has_profile_access, issuer, version } =
+            self.cipher().open(token).ok_or(TokenDefect::Foreign)?;
+        let proof = Proof::Signed { has_profile_access };
+        let person = Person { customer: customer.clone(), proof, token_issued_at: Some(issued_at) };
+
+        let defect = if version != self.site.body.token_version {
+            TokenDefect::OldVersion
         } else if issuer.is_some_and(|key| self.ctx.view.catalog.api_key(&key).is_none()) {
-            "was issued with an API key that is now revoked; have your server issue a new token"
+            TokenDefect::RevokedIssuer
+        } else if self.ctx.now() >= expires_at {
+            TokenDefect::Expired(person)
         } else {
-            let proof = Proof::Signed { has_profile_access };
-            return Ok(Person { customer, proof, token_issued_at: Some(issued_at) });
+            return Ok(person);
         };
 
         self.former_customer.get_or_init(|| customer);
@@ -237,7 +278,8 @@ impl Visit {
             let person = self
                 .verify(id)
                 .inspect_err(|defect| {
-                    self.note(Fault::CustomerToken, format_args!("a page sent a customer token that {defect}"));
+                    let advice = defect.advice();
+                    self.note(Fault::CustomerToken, format_args!("a page sent a customer token that {advice}"));
                 })
                 .ok()?;
             return Some(if self.has_key() { person.with_key() } else { person });
@@ -340,7 +382,7 @@ impl Visit {
             }
         }
 
-        if let Some(customer) = self.former_customer.get().filter(|_| person.is_visitor()) {
+        if let Some(customer) = self.former_customer.get().filter(|former| **former != person.customer) {
             let former = Person::new(customer.clone(), Proof::Claimed);
             let found = Box::pin(ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline)).await?;
             profiles.push((former, found));
@@ -388,11 +430,14 @@ impl Visit {
             Limited::Calls => (calls, SECOND),
             Limited::Outcomes => (calls.map(|count| count.saturating_mul(OUTCOMES_PER_DECISION)), SECOND),
             Limited::Consents => ([CONSENTS_PER_HOUR_PER_ADDRESS, CONSENTS_PER_HOUR], HOUR),
+            Limited::OptOutChecks => ([OPT_OUT_CHECKS_PER_SECOND_PER_ADDRESS, OPT_OUT_CHECKS_PER_SECOND], SECOND),
         };
 
         let rates = &self.ctx.app.site_rates;
         let of_caller = Rate::new(of_caller, period);
-        let counted = (self.ctx.view.number, self.site.key.0, limited);
+        // Checks get past the tenant's share of the node, so more sites must not mean more checks.
+        let site_number = (limited != Limited::OptOutChecks).then_some(self.site.key.0);
+        let counted = (self.ctx.view.number, site_number, limited);
         let own = match self.address {
             Some(address) => Some(rates.take((counted, network(address, HOUSEHOLD_BITS)), of_caller, false)?),
             None => None,
@@ -435,6 +480,14 @@ pub(super) fn bot_is_refused() -> Problem {
         "the request looks like a bot or a prefetch, so it cannot change a profile; if it came from a person, turn \
          off the site's filterBots"
             .to_owned(),
+    )
+}
+
+/// Returns the 401 problem for a call that needs a valid customer token.
+pub(super) fn token_is_refused() -> Problem {
+    Problem::Unauthenticated(
+        "the customer token is invalid, revoked or expired; have your server get a new token from \
+         POST /api/v1/sites/SITE/customer-tokens, and repeat the call",
     )
 }
 

@@ -143,6 +143,7 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
         [&body.request_id, &body.visitor].map(|id| id.as_ref().map(|id| &*id.0).filter(|id| !is_placeholder(id)));
     let visitor = known.map_or_else(|| format!("{:032x}", visit.draw_visitor(request_id)), str::to_owned);
     let named = body.customer.as_deref().filter(|id| !is_placeholder(id)).and_then(|id| visit.named(id));
+    let is_new = known.is_none() && named.is_none();
     let person = named.unwrap_or_else(|| visit.visitor(&visitor));
     if known.is_some() {
         visit.sign_in(&visitor, &person).await;
@@ -162,7 +163,8 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
     }
 
     let context = context(&visit.ctx.view, members(&body.context));
-    let offers = visit.decide(Question { browser: known, context, request_id, ..Question::new(&person, slots) }).await;
+    let question = Question { is_new, browser: known, context, request_id, ..Question::new(&person, slots) };
+    let offers = visit.decide(question).await;
 
     let entries = |slot| {
         let entries = offers.items(slot).into_iter().map(|item| Entry {

@@ -3,10 +3,10 @@
 use proffer_engine::value::Value;
 
 use crate::problem::Problem;
-use crate::sites::alloy::identity::{Browser, Cookie, cookie_name};
+use crate::sites::alloy::identity::{self, Browser, Cookie, cookie_name};
 use crate::sites::alloy::tcf;
 use crate::sites::json::Lenient;
-use crate::sites::visit::{Proof, Visit};
+use crate::sites::visit::{Proof, Visit, token_is_refused};
 
 /// Lifetime of the consent cookie: 180 days, as at Adobe.
 const CONSENT_SECONDS: u32 = 180 * 86_400;
@@ -31,7 +31,12 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
     let is_given = stated_consent.unwrap_or(!was_out);
 
     let visitor = visit.visitor(&browser.ecid);
-    let person = browser.person(body.at("identityMap"));
+    let tokens = identity::tokens(body.at("identityMap"));
+    let mut person = browser.person(body.at("identityMap"));
+    if !is_given && person.proof.is_anonymous() {
+        person = tokens.iter().find_map(|token| visit.opting_out(token)).unwrap_or(person);
+    }
+
     // A new visitor who agrees has nothing to lift, so no shard is asked.
     let may_change = stated_consent.is_some() && (!is_given || browser.is_known || !person.proof.is_anonymous());
     let named = (person != visitor && person.proof != Proof::Claimed).then_some(&person);
@@ -46,6 +51,11 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
         }
     }
     failure.map_or(Ok(()), Err)?;
+
+    // The browser's opt-out is stored, but the page must learn that the customer's is not.
+    if stated_consent == Some(false) && !tokens.is_empty() && person.proof.is_anonymous() {
+        return Err(token_is_refused());
+    }
 
     let value = if is_given { IN } else { OUT }.to_owned();
     Ok(Cookie { key: cookie_name(visit, "consent"), value, max_age: CONSENT_SECONDS })

@@ -13,6 +13,7 @@ use serde::Serialize;
 use crate::limits::IDENTITIES_MAX;
 use crate::sites::json::{Lenient, members};
 use crate::sites::visit::{Person, Visit};
+use crate::tokens::site::{CustomerToken, Sealed};
 use crate::wire::field::is_placeholder;
 
 /// The identity namespace of the Experience Cloud ID (ECID), which a browser keeps in a cookie.
@@ -82,9 +83,7 @@ impl<'a> Browser<'a> {
 
     /// Returns the person to decide for: a token's customer, else the primary or first identity, else the visitor.
     pub(super) fn person(&self, identity_map: &Value) -> Person {
-        let all = members(identity_map).filter(|(namespace, _)| *namespace != ECID).flat_map(|(_, ids)| ids.items());
-        let current = all.filter(|identity| !is_logged_out(identity) && identity.at("id").as_person_id().is_some());
-        let current: Vec<_> = current.take(IDENTITIES_MAX).collect();
+        let current = current_identities(identity_map);
         let signed = current.iter().find_map(|identity| self.visit.signed(identity.at("id").as_text()?));
         let is_primary = |identity: &Value| *identity.at("primary") == Value::Bool(true);
         let named = || {
@@ -94,6 +93,19 @@ impl<'a> Browser<'a> {
         };
         signed.or_else(named).unwrap_or_else(|| self.visit.visitor(&self.ecid))
     }
+}
+
+/// Returns the identities that may name the person: those with an id, except ECIDs and those that have signed out.
+fn current_identities(identity_map: &Value) -> Vec<&Value> {
+    let all = members(identity_map).filter(|(namespace, _)| *namespace != ECID).flat_map(|(_, ids)| ids.items());
+    let current = all.filter(|identity| !is_logged_out(identity) && identity.at("id").as_person_id().is_some());
+    current.take(IDENTITIES_MAX).collect()
+}
+
+/// Returns the customer tokens in `identity_map`, valid or not.
+pub(super) fn tokens(identity_map: &Value) -> Vec<&str> {
+    let ids = current_identities(identity_map).into_iter().filter_map(|identity| identity.at("id").as_text());
+    ids.filter(|id| id.starts_with(CustomerToken::PREFIX)).collect()
 }
 
 /// Returns true if `identity_map` marks an identity as `loggedOut`.

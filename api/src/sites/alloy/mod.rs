@@ -165,6 +165,7 @@ async fn handle_events<'a>(
         let slots = if consent::is_out(browser) { Vec::new() } else { scopes.slots() };
 
         let question = Question {
+            is_new: !browser.is_known && person == visit.visitor(&browser.ecid),
             browser: browser.is_known.then_some(&browser.ecid),
             context: context(&visit.ctx.view, ["xdm", "data"].map(|name| (name, event.at(name)))),
             request_id,

@@ -41,6 +41,7 @@ pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
     let placements = body.at("placements").items();
 
     let key = body.at("user").at("key").as_person_id();
+    let is_new = key.is_none();
     let key = key.unwrap_or_else(|| format!("{NEW_USER}{:032x}", visit.draw_visitor(None)).into());
     let person = super::users::person(visit, &key);
 
@@ -58,7 +59,7 @@ pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
         let beside = &answers[..];
         let blocked = blocked.clone();
         let question =
-            Question { context, place, beside, explain, blocked, has_consent, ..Question::new(&person, slots) };
+            Question { is_new, context, place, beside, explain, blocked, has_consent, ..Question::new(&person, slots) };
         let offers = visit.decide(question).await;
         answers.push(offers);
     }

@@ -17,7 +17,7 @@ use crate::response::{json, no_content};
 use crate::sites::json::Lenient;
 use crate::sites::kevel::decisions::NEW_USER;
 use crate::sites::kevel::pixels::image;
-use crate::sites::visit::{Person, Proof, Visit, bot_is_refused};
+use crate::sites::visit::{Person, Proof, Visit, bot_is_refused, token_is_refused};
 use crate::tokens::site::{CustomerToken, Sealed};
 use crate::wire::field::{PLACEHOLDER_ID, is_placeholder};
 use crate::wire::value::Json;
@@ -83,12 +83,16 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
     }
 
     let is_token = key.starts_with(CustomerToken::PREFIX);
-    if is_token && visit.named(key).is_none() {
-        return Err(Problem::Unauthenticated(
-            "the customer token in userKey is invalid, revoked or expired; have your server get a new token from \
-             POST /api/v1/sites/SITE/customer-tokens",
-        ));
-    }
+    let is_opt_out = match call {
+        UserCall::Consent => *body.at("consent").at("gdpr") == Value::Bool(false),
+        _ => matches!(call, UserCall::OptOut),
+    };
+    let person = match is_token {
+        true => {
+            visit.named(key).or_else(|| visit.opting_out(key).filter(|_| is_opt_out)).ok_or_else(token_is_refused)?
+        }
+        false => person(visit, key),
+    };
 
     // Such a caller means the customer, but would change the site's visitor with this key.
     let is_bearer = |value: &HeaderValue| value.as_bytes().to_ascii_lowercase().starts_with(b"bearer ");
@@ -99,7 +103,6 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
         ));
     }
 
-    let person = person(visit, key);
     let segment = |name: &str| Value::map([("addSegments", Value::list([Value::text(name)]))]);
     // Pages without a token keep a visitor's profile under the same key. A server that opts out or erases a user means both.
     let twin = Some(visit.visitor(key)).filter(|twin| visit.has_key() && twin.customer != person.customer && !is_token);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proffer_api::limits::OPT_OUT_CHECKS_PER_SECOND_PER_ADDRESS;
 use proffer_cluster::ports::testing::MemoryNetwork;
 use proffer_cluster::requests::LeaderLocation;
 use proffer_engine::keys::{CustomerId, TenantId};
@@ -510,4 +511,78 @@ fn a_visitors_opt_out_holds_on_its_site_and_its_successors_under_every_key() {
     for seed in 0..soak(3) {
         PausedRuntime::new().block_on(check_sites(Choices::new(&random_bytes("sites", seed))));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_former_token_beside_a_claimed_id_keeps_its_customers_opt_outs() {
+    let shop = Shop::open(json!([]), json!({"trustClaimedIds": true})).await;
+    let token = shop.token("Alloy", json!({})).await;
+    shop.node.ok("PUT", "/api/v1/sites/Alloy?wait=all", r#"{"tokenVersion": 1}"#).await;
+    let identities = json!({"CRM": [{"id": token}], "Email": [{"id": "ann@example.org", "primary": true}]});
+
+    assert_eq!(shop.alloy(&[], identities.clone()).await, "Bike");
+    shop.opt_out("ann", "channel", Some("web")).await;
+    assert_eq!(shop.alloy(&[], identities).await, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_out_reaches_the_customer_of_an_expired_token_and_is_refused_with_any_other_invalid_token() {
+    for site in ["Alloy", "Kevel"] {
+        let shop = Shop::plain().await;
+        let choose = async |token: &str, is_given: bool| match site {
+            "Alloy" => {
+                let mut body = choice("42", general(if is_given { "in" } else { "out" }));
+                body["identityMap"]["CRM"] = json!([{"id": token}]);
+                shop.post(SET_CONSENT, body).await.status.as_u16()
+            }
+            _ => {
+                let body = json!({"consent": {"gdpr": is_given}});
+                shop.post(&format!("/udb/23/consent?userKey={token}"), body).await.status.as_u16()
+            }
+        };
+
+        let revoked = shop.token(site, json!({"expiresInSeconds": 60})).await;
+        shop.node.ok("PUT", &format!("/api/v1/sites/{site}?wait=all"), r#"{"tokenVersion": 1}"#).await;
+        let expired = shop.token(site, json!({"expiresInSeconds": 60})).await;
+        let foreign = shop.token("Web", json!({})).await;
+        shop.node.clock.advance(Duration::from_secs(61));
+
+        for token in [&revoked, &foreign] {
+            assert_eq!(choose(token, false).await, 401, "{site}");
+            assert!(shop.opt_outs("ann").await.is_empty(), "{site}");
+        }
+        assert_eq!(shop.opt_outs("visitor:stream:42").await.len(), usize::from(site == "Alloy"));
+
+        assert!(choose(&expired, false).await < 300, "{site}");
+        choose(&expired, true).await;
+        assert_eq!(shop.opt_outs("ann").await, ["channel"], "{site}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_over_the_rate_gets_no_fallback_after_an_opt_out_of_any_of_its_ids() {
+    let shop = Shop::open(json!([]), json!({"callsPerSecond": 1, "trustClaimedIds": true})).await;
+    let token = shop.token("Web", json!({})).await;
+    for customer in ["ann", "visitor:web:v"] {
+        shop.opt_out(customer, "channel", Some("web")).await;
+    }
+    assert_eq!(name(&shop.hero(json!({})).await), "Bike");
+
+    for ids in [
+        json!({"visitor": "v"}),
+        json!({"customer": token}),
+        json!({"customer": "ann"}),
+        json!({"customer": "v"}),
+        json!({"customer": "ben", "visitor": "v"}),
+    ] {
+        assert_eq!(shop.hero(ids.clone()).await, Value::Null, "{ids}");
+    }
+    assert_eq!(name(&shop.hero(json!({"customer": "ben", "visitor": "w"})).await), "Hello");
+
+    // A flood must not reach the shards, so it gets no answer that needs one.
+    for _ in 0..OPT_OUT_CHECKS_PER_SECOND_PER_ADDRESS {
+        shop.hero(json!({"visitor": "w"})).await;
+    }
+    assert_eq!(shop.hero(json!({"visitor": "w"})).await, Value::Null);
+    assert_eq!(name(&shop.hero(json!({})).await), "Hello");
 }

@@ -215,14 +215,6 @@ async fn a_visitor_can_agree_again_after_the_consent_cookie_has_expired() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_opt_out_with_an_expired_token_is_refused_and_not_swallowed() {
-    let shop = Shop::plain().await;
-    let token = shop.token("23", json!({"expiresInSeconds": 1})).await;
-    shop.node.clock.advance(Duration::from_secs(1));
-    assert_eq!(shop.get(&format!("/udb/23/optout/i.gif?userKey={token}")).await.status, StatusCode::UNAUTHORIZED);
-}
-
-#[tokio::test(start_paused = true)]
 async fn one_customer_merges_only_so_many_visitors_an_hour() {
     let shop = Shop::open(json!([]), json!({"mergeOnSignIn": true})).await;
     let token = shop.token("web", json!({})).await;
