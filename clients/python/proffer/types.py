@@ -3794,6 +3794,7 @@ class BehavioralMetric(TypedDict):
     generation: int
     groupBy: list[str]
     id: str
+    keptHours: int | None
     name: str
     outcomes: list[str]
     per: Literal["lifetime", "day", "week", "month"] | CapHours
@@ -3812,6 +3813,7 @@ class BehavioralMetricInput(TypedDict):
     filters: NotRequired[FilterGroupInput | None]
     generation: NotRequired[int | None]
     groupBy: NotRequired[list[str] | None]
+    keptHours: NotRequired[int | None]
     name: str
     outcomes: NotRequired[list[str] | None]
     per: NotRequired[Literal["lifetime", "day", "week", "month"] | CapHoursInput | None]
@@ -3829,6 +3831,7 @@ class BehavioralMetricUpdate(TypedDict):
     generation: NotRequired[int | None]
     groupBy: NotRequired[list[str] | None]
     id: NotRequired[str]
+    keptHours: NotRequired[int | None]
     name: NotRequired[str]
     outcomes: NotRequired[list[str] | None]
     per: NotRequired[Literal["lifetime", "day", "week", "month"] | CapHoursInput | None]
@@ -5540,6 +5543,7 @@ class Site(TypedDict):
     traits: list[str]
     trustClaimedIds: bool
     updatedAt: str
+    visitorKey: str | None
     warnings: NotRequired[list[str]]
 
 
@@ -5574,6 +5578,7 @@ class SiteInput(TypedDict):
     trackedEvents: NotRequired[list[TrackedEventInput] | None]
     traits: NotRequired[list[str] | None]
     trustClaimedIds: NotRequired[bool | None]
+    visitorKey: NotRequired[str | None]
 
 
 class SiteUpdate(TypedDict):
@@ -5608,6 +5613,7 @@ class SiteUpdate(TypedDict):
     trackedEvents: NotRequired[list[TrackedEventInput] | None]
     traits: NotRequired[list[str] | None]
     trustClaimedIds: NotRequired[bool | None]
+    visitorKey: NotRequired[str | None]
 
 
 class ThompsonBanditAlgorithmModelInput(TypedDict):

@@ -2990,6 +2990,7 @@ export interface components {
             generation: number;
             groupBy: string[];
             id: string;
+            keptHours: number | null;
             name: string;
             outcomes: string[];
             per: ("lifetime" | "day" | "week" | "month") | components["schemas"]["CapHours"];
@@ -3015,6 +3016,8 @@ export interface components {
             generation?: number | null;
             /** @default [] */
             groupBy?: string[] | null;
+            /** @default null */
+            keptHours?: number | null;
             name: string;
             /** @default [] */
             outcomes?: string[] | null;
@@ -3035,6 +3038,7 @@ export interface components {
             generation?: number | null;
             groupBy?: string[] | null;
             id?: string;
+            keptHours?: number | null;
             name?: string;
             outcomes?: string[] | null;
             per?: ("lifetime" | "day" | "week" | "month") | components["schemas"]["CapHoursInput"] | null;
@@ -7375,6 +7379,7 @@ export interface components {
             traits: string[];
             trustClaimedIds: boolean;
             updatedAt: string;
+            visitorKey: string | null;
             warnings?: string[];
         };
         SiteEvent: {
@@ -7447,6 +7452,8 @@ export interface components {
             traits?: string[] | null;
             /** @default false */
             trustClaimedIds?: boolean | null;
+            /** @default null */
+            visitorKey?: string | null;
         };
         SiteSlot: {
             activityId: string;
@@ -7502,6 +7509,7 @@ export interface components {
             trackedEvents?: components["schemas"]["TrackedEventInput"][] | null;
             traits?: string[] | null;
             trustClaimedIds?: boolean | null;
+            visitorKey?: string | null;
         };
         SlotEntry: {
             activity?: string | null;
