@@ -18,7 +18,6 @@ export const SYSTEM_MEMBERS = [
   "publishedAt",
   "decisionFlowVersion",
   "generation",
-  "keptHours",
   "importedCodes",
   "revokedCodes",
 ];

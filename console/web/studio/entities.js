@@ -138,7 +138,7 @@ function entityPage(view, kind) {
           ? poolControls(view, main)
           : {};
     if (kind === POOLS && main.base?.revision && !above.firstChild) show(above, poolUse(view, main.base));
-    const without = [...(isCreative ? ["contentType"] : ["generation", "keptHours"]), ...(may(ADMIN) ? [] : ["approvalExempt"])];
+    const without = [isCreative ? "contentType" : "generation", ...(may(ADMIN) ? [] : ["approvalExempt"])];
     return h("div", { class: "card" }, objectFields({ view, custom, titles: TITLES[kind] }, schema, cursor, { without }));
   };
   const preset = () => (isCreative ? { status: "active", ...blankContent() } : kind === MODELS && view.params.has("import") && blankTrees());

@@ -3,7 +3,7 @@
 use crate::fields::record::{Field, choice, record};
 use crate::model::Status;
 use crate::model::filter::FilterGroup;
-use crate::model::offer::{CapPer, CapWindow};
+use crate::model::offer::{CapHours, CapPer, CapWindow};
 
 record! {
     /// A number that is kept for each customer from outcomes and events. Rules and policies can test it, and
@@ -35,9 +35,9 @@ record! {
         pub group_by: Vec<Dimension> => "groupBy" = Vec::new(),
         /// Read-only. The number of times that the metric has restarted.
         pub generation: u32 => "generation" = 0,
-        /// Read-only. The hours for which a rolling metric keeps its events: its longest window since it last started.
-        /// The window can return to this length without a restart.
-        pub kept_hours: Option<u32> => "keptHours" = None,
+        /// The hours for which a rolling metric keeps its events. The window can grow to this length without a restart.
+        /// Default: the longest window so far.
+        pub kept_hours: Option<CapHours> => "keptHours" = None,
     }
 }
 

@@ -202,8 +202,16 @@ async fn a_shortened_window_counts_late_and_imported_events_again_after_its_reve
     shop.import(json!({"history": [{"customerId": "ann", "type": "buy", "timestamp": "2026-06-02T12:00:00Z"}]})).await;
     assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], 1);
 
+    let copy = Shop::open().await;
+    copy.import(json!({"behavioral-metrics": [shop.get("behavioral-metrics/m").await]})).await;
+    copy.put("behavioral-metrics/m", json!({"per": {"hours": 100}})).await;
+
     shop.act(Role::Admin, &set, "revert", Value::Null).await;
     assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], 3);
+
+    shop.put("behavioral-metrics/m", json!({"per": {"hours": 1}, "keptHours": 1})).await;
+    let longer = shop.by(Role::Admin, "PUT", "behavioral-metrics/m", json!({"keptHours": 2})).await;
+    assert_refused(&longer, 409, "would restart");
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,14 +19,13 @@ use crate::value::{Members, Value};
 const GUARDS: [&str; 3] = ["ruleType", "modelType", "offerId"];
 
 /// The fields that may change after a publication without being a conflict for its revert.
-pub(super) const UNCOMPARED: [&str; 8] = [
+pub(super) const UNCOMPARED: [&str; 7] = [
     "formerNames",
     "emergencyExcluded",
     "trustClaimedIds",
     "tokenVersion",
     "requireApproval",
     "generation",
-    "keptHours",
     FLOW_VERSION[0],
 ];
 

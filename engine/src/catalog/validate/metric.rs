@@ -15,6 +15,7 @@ use crate::limits;
 use crate::model::Entity;
 use crate::model::filter::{FilterCondition, FilterOperator};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
+use crate::model::offer::CapHours;
 use crate::model::policy::PolicyConfig;
 use crate::primitives::counting::rolling_length;
 use crate::time::{HOUR_MS, Timestamp};
@@ -34,7 +35,7 @@ impl Authored for BehavioralMetric {
     // Each is looked at whenever anything happens, and a profile has room for one series of each.
     const ROWS_MAX: usize = limits::METRICS_MAX;
     const UNIQUE_NAME: bool = true;
-    const READ_ONLY: &'static [&'static str] = &["generation", "keptHours"];
+    const READ_ONLY: &'static [&'static str] = &["generation"];
 
     fn stand_in() -> Value {
         Value::map([("name", Value::text("m")), ("outcomes", Value::list([Value::text("click")]))])
@@ -62,8 +63,11 @@ impl Authored for BehavioralMetric {
         }
         check_dimensions(&self.group_by, faults);
 
-        self.kept_hours = self.rolling_ms().map(|ms| (ms / HOUR_MS) as u32);
-        let Some(before) = context.before.map(|row| &row.body) else { return };
+        let before = context.before.map(|row| &row.body);
+        let kept_hours = self.kept_hours.or(before.and_then(|before| before.kept_hours)).map_or(0, |hours| hours.0);
+        self.kept_hours = self.rolling_ms().map(|ms| CapHours(kept_hours.max((ms / HOUR_MS) as u32)));
+
+        let Some(before) = before else { return };
         if before.name != self.name {
             findings.conflicts.add_at(
                 "name",
@@ -75,11 +79,7 @@ impl Authored for BehavioralMetric {
         }
 
         let resumes = self.is_counting() && !before.is_counting();
-        let restarts = resumes || !self.continues(before);
-        self.generation = before.generation + u32::from(restarts);
-        if !restarts {
-            self.kept_hours = before.kept_hours;
-        }
+        self.generation = before.generation + u32::from(resumes || !self.continues(before));
     }
 
     fn restarted_counts(&self, tenant: &TenantCatalog, id: &str, _now: Timestamp) -> Vec<String> {
@@ -107,12 +107,12 @@ impl BehavioralMetric {
 
     /// Returns the time for which the metric keeps an event, in milliseconds, if its window rolls.
     pub(crate) fn kept_ms(&self) -> Option<i64> {
-        self.kept_hours.map(|hours| i64::from(hours) * HOUR_MS)
+        self.kept_hours.map(|hours| i64::from(hours.0) * HOUR_MS)
     }
 
     /// Returns true if the series that were stored for `other` hold all that this metric reads.
     fn continues(&self, other: &Self) -> bool {
-        let is_window_covered = match (self.rolling_ms(), other.kept_ms()) {
+        let is_window_covered = match (self.kept_ms(), other.kept_ms()) {
             (Some(own), Some(stored)) => own <= stored,
             (None, None) => self.per == other.per,
             (Some(_), None) | (None, Some(_)) => false,

@@ -192,7 +192,10 @@ impl Kept {
                     (*span, *all) = (around, tally);
                 }
             }
-            (Kept::Rolling(_, occurrences), Window::Rolling { .. }) => occurrences.insert((now, tally.least)),
+            (Kept::Rolling(length, occurrences), Window::Rolling { ms }) => {
+                *length = ms.min(*length);
+                occurrences.insert((now, tally.least));
+            }
             (Kept::Ever(_) | Kept::Period(..) | Kept::Rolling(..), _) => return false,
         }
         true
@@ -206,7 +209,10 @@ impl Kept {
             (Kept::Period(span, all), Kept::Period(also, more)) if also.from >= span.until => {
                 (*span, *all) = (also, more);
             }
-            (Kept::Rolling(_, occurrences), Kept::Rolling(_, more)) => occurrences.take_in(&more),
+            (Kept::Rolling(ms, occurrences), Kept::Rolling(length, more)) => {
+                *ms = length.min(*ms);
+                occurrences.take_in(&more);
+            }
             (Kept::Ever(_) | Kept::Period(..) | Kept::Rolling(..), _) => {}
         }
     }
