@@ -246,6 +246,8 @@ pub const UNFINISHED_BATCH_LIFETIME: Duration = Duration::from_secs(600);
 pub const SITE_EVENTS_MAX: usize = 10;
 /// Maximum number of identities that are read from one alloy event.
 pub const IDENTITIES_MAX: usize = 20;
+/// The number of ids in a page's call that count as one further call toward its rate limits.
+pub const IDS_PER_CALL: usize = 5;
 /// Maximum length of a customer token or an event token.
 pub const SITE_TOKEN_BYTES_MAX: usize = 8 * 1024;
 /// Maximum length in bytes of a `Host` header that is copied into a response's URLs: a domain name and a port.

@@ -1,13 +1,12 @@
 //! Makes decisions for web pages. A call that is refused or fails gets the fallback offers or none, but no error.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use proffer_cluster::Error;
 use proffer_cluster::catalog::view::TenantView;
 use proffer_cluster::requests::{Call, CallKey, Decided};
 use proffer_engine::decide::request::{EarlierChoice, Explain, Readable, Request, SlotRequest, SlotTarget};
-use proffer_engine::keys::{ActivityKey, CreativeKey, CustomerId, OfferKey, OptOut};
+use proffer_engine::keys::{ActivityKey, CreativeKey, OfferKey, OptOut};
 use proffer_engine::model::activity::Activity;
 use proffer_engine::model::creative::Creative;
 use proffer_engine::model::creative::template::Escape;
@@ -24,7 +23,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::admission::sites::Degraded;
-use crate::limits::{LAST_WORD, PROPOSITIONS_MAX};
+use crate::limits::{IDS_PER_CALL, LAST_WORD, PROPOSITIONS_MAX};
 use crate::problem::for_operator;
 use crate::sites::visit::{Limited, Person, Proof, Visit};
 use crate::tokens::site::{EventToken, TokenDecision};
@@ -39,8 +38,8 @@ pub(super) struct Question<'a> {
     pub(super) person: &'a Person,
     /// True if the person is a visitor whose id this call has drawn.
     pub(super) is_new: bool,
-    /// The browser's visitor id, if the call has one in addition to the person's id.
-    pub(super) browser: Option<&'a str>,
+    /// The people that the call's other ids name, such as the browser's visitor. Their opt-outs apply too.
+    pub(super) shown: Vec<Person>,
     /// The requested activities, each with its maximum number of offers.
     pub(super) slots: Vec<(ActivityKey, u32)>,
     pub(super) context: Vec<(Arc<str>, Value)>,
@@ -64,7 +63,7 @@ impl<'a> Question<'a> {
         Question {
             person,
             is_new: false,
-            browser: None,
+            shown: Vec::new(),
             slots,
             context,
             request_id: None,
@@ -173,14 +172,15 @@ impl Visit {
     }
 
     async fn ask_shard(&self, question: &mut Question<'_>) -> Result<(Offers, Option<Degraded>), Degraded> {
-        // The gate has counted a call's first decision.
+        // The gate has counted a call's first decision. Each id costs a read, so a call with many counts several times.
+        let further_calls = usize::from(question.place > 0) + question.shown.len() / IDS_PER_CALL;
         let is_within_rates =
             || self.take(Limited::Calls).is_some() && self.ctx.app.fairness.count_further_call(&self.ctx).is_ok();
-        if self.admitted.is_err() || question.place > 0 && !is_within_rates() {
+        if self.admitted.is_err() || !(0..further_calls).all(|_| is_within_rates()) {
             return Err(Degraded::Rate);
         }
 
-        let recipient = self.recipient(question.person, question.browser).await.map_err(|_| Degraded::Failure)?;
+        let recipient = self.recipient(question.person, &question.shown).await.map_err(|_| Degraded::Failure)?;
         let Some((ref person, opt_outs)) = recipient else { return Ok((self.no_offers(), None)) };
         let Person { customer, proof, .. } = person;
         let is_anonymous = proof.is_anonymous();
@@ -276,32 +276,23 @@ impl Visit {
     /// Answers a call that got no decision. It gets the fallback offers only if none of its ids can have opted out of them.
     async fn degrade(&self, question: &Question<'_>, reason: Degraded) -> Offers {
         let is_within_rates = reason != Degraded::Rate;
-        let ids = self.known_ids(question);
-        if !ids.is_empty() && !is_within_rates && self.take(Limited::OptOutChecks).is_none() {
+        let mut people = self.others(question.person, &question.shown);
+        people.extend((!question.is_new).then(|| question.person.clone()));
+
+        let mut checks = people.chunks(IDS_PER_CALL);
+        if !is_within_rates && !checks.all(|_| self.take(Limited::OptOutChecks).is_some()) {
             return self.no_offers();
         }
 
         let channels = self.opt_outs();
         let may_apply = |opt_out: &OptOut| !matches!(opt_out, OptOut::Channel(_)) || channels.contains(opt_out);
-        for id in ids {
-            let found = self.ctx.handle().find_profile(self.ctx.tenant(), &id, self.ctx.deadline).await;
+        for person in people {
+            let found = self.ctx.handle().find_profile(self.ctx.tenant(), &person.customer, self.ctx.deadline).await;
             if !found.is_ok_and(|found| !found.opt_outs().iter().any(may_apply)) {
                 return self.no_offers();
             }
         }
         self.fall_back(question, is_within_rates).await
-    }
-
-    /// Returns the ids whose opt-outs apply to a call, as in [`Visit::recipient`]. A new visitor has none.
-    fn known_ids(&self, question: &Question<'_>) -> BTreeSet<CustomerId> {
-        let Person { customer, proof, .. } = question.person;
-        let claimed = (*proof == Proof::Claimed).then_some(&*customer.0);
-
-        let mut ids = BTreeSet::new();
-        ids.extend((!question.is_new).then(|| customer.clone()));
-        ids.extend(question.browser.into_iter().chain(claimed).map(|id| self.visitor(id).customer));
-        ids.extend(self.former_customer.get().cloned());
-        ids
     }
 
     /// Returns the fallback offers without a decision. A node without a lease returns none: it may miss an exclusion.

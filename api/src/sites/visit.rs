@@ -356,6 +356,22 @@ impl Visit {
         }
     }
 
+    /// Returns everybody but `person` whose opt-outs apply to a call that also shows the ids of `shown`.
+    pub(super) fn others(&self, person: &Person, shown: &[Person]) -> Vec<Person> {
+        // Before the site trusted claimed ids, the same id named a visitor.
+        let claimed = shown.iter().chain([person]).filter(|known| known.proof == Proof::Claimed);
+        let twins = claimed.map(|claimed| self.visitor(&claimed.customer.0));
+        let former = self.former_customer.get().map(|customer| Person::new(customer.clone(), Proof::Claimed));
+
+        let mut others = Vec::<Person>::new();
+        for other in shown.iter().cloned().chain(twins).chain(former) {
+            if others.iter().chain([person]).all(|known| known.customer != other.customer) {
+                others.push(other);
+            }
+        }
+        others
+    }
+
     /// Returns the person to decide for, and the opt-outs of the call's other ids. Returns `None` if one of the opt-outs
     /// empties the whole site.
     ///
@@ -367,25 +383,19 @@ impl Visit {
     pub(super) async fn recipient(
         &self,
         person: &Person,
-        browser: Option<&str>,
+        shown: &[Person],
     ) -> Result<Option<(Person, Vec<OptOut>)>, Problem> {
         let ctx = &self.ctx;
         let mut recipient = person.clone();
         let mut profiles = Vec::new();
-        if let Some(browser) = browser.map(|id| self.visitor(id)).filter(|browser| browser != person) {
-            let found = match person.proof.is_anonymous() {
-                true => Box::pin(self.own_profile(&browser)).await?,
-                false => Box::pin(ctx.handle().find_profile(ctx.tenant(), &browser.customer, ctx.deadline)).await?,
+        for other in self.others(person, shown) {
+            let found = match other.is_visitor() && person.proof.is_anonymous() {
+                true => Box::pin(self.own_profile(&other)).await?,
+                false => Box::pin(ctx.handle().find_profile(ctx.tenant(), &other.customer, ctx.deadline)).await?,
             };
-            if found.customer == browser.customer {
-                profiles.push((browser, found));
+            if found.customer == other.customer || !other.is_visitor() {
+                profiles.push((other, found));
             }
-        }
-
-        if let Some(customer) = self.former_customer.get().filter(|former| **former != person.customer) {
-            let former = Person::new(customer.clone(), Proof::Claimed);
-            let found = Box::pin(ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline)).await?;
-            profiles.push((former, found));
         }
 
         // A decision honors an opt-out only on its own channel, but the site may have got another channel since the opt-out.
@@ -396,13 +406,6 @@ impl Visit {
                 recipient = self.visitor(&person.customer.0);
             }
             profiles.push((person.clone(), found));
-        }
-
-        // Before the site trusted claimed ids, the same id named a visitor.
-        if is_claimed {
-            let visitor = self.visitor(&person.customer.0);
-            let found = Box::pin(self.own_profile(&visitor)).await?;
-            profiles.push((visitor, found));
         }
 
         let mut opt_outs = Vec::new();

@@ -163,7 +163,8 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
     }
 
     let context = context(&visit.ctx.view, members(&body.context));
-    let question = Question { is_new, browser: known, context, request_id, ..Question::new(&person, slots) };
+    let shown = Vec::from_iter(known.map(|id| visit.visitor(id)));
+    let question = Question { is_new, shown, context, request_id, ..Question::new(&person, slots) };
     let offers = visit.decide(question).await;
 
     let entries = |slot| {

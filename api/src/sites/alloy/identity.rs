@@ -93,6 +93,16 @@ impl<'a> Browser<'a> {
         };
         signed.or_else(named).unwrap_or_else(|| self.visit.visitor(&self.ecid))
     }
+
+    /// Returns everybody whom the call shows: the visitor with a known ECID, and the person of each identity.
+    pub(super) fn people(&self, identity_map: &Value) -> Vec<Person> {
+        let ids = current_identities(identity_map).into_iter().filter_map(|identity| identity.at("id").as_id());
+        let named = ids.filter_map(|id| match id.starts_with(CustomerToken::PREFIX) {
+            true => self.visit.signed(&id),
+            false => self.visit.named(&id),
+        });
+        self.is_known.then(|| self.visit.visitor(&self.ecid)).into_iter().chain(named).collect()
+    }
 }
 
 /// Returns the identities that may name the person: those with an id, except ECIDs and those that have signed out.

@@ -166,7 +166,7 @@ async fn handle_events<'a>(
 
         let question = Question {
             is_new: !browser.is_known && person == visit.visitor(&browser.ecid),
-            browser: browser.is_known.then_some(&browser.ecid),
+            shown: browser.people(identity_map),
             context: context(&visit.ctx.view, ["xdm", "data"].map(|name| (name, event.at(name)))),
             request_id,
             place: decisions.len(),

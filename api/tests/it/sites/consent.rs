@@ -526,6 +526,21 @@ async fn a_former_token_beside_a_claimed_id_keeps_its_customers_opt_outs() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_opt_out_of_any_identity_of_an_alloy_call_applies() {
+    for (trusts_claims, profile) in [(false, "visitor:stream:cy"), (true, "visitor:stream:cy"), (true, "cy")] {
+        let shop = Shop::open(json!([]), json!({"trustClaimedIds": trusts_claims})).await;
+        shop.opt_out(profile, "channel", Some("web")).await;
+
+        for first in [shop.token("Alloy", json!({})).await, "ben".to_owned()] {
+            for (second, expected) in [("cy", ""), ("di", "Bike")] {
+                let identities = json!({"CRM": [{"id": first, "primary": true}], "Email": [{"id": second}]});
+                assert_eq!(shop.alloy(&[], identities).await, expected, "{profile}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_opt_out_reaches_the_customer_of_an_expired_token_and_is_refused_with_any_other_invalid_token() {
     for site in ["Alloy", "Kevel"] {
         let shop = Shop::plain().await;
