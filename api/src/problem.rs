@@ -33,6 +33,8 @@ pub enum Problem {
         lines: Vec<BadLine>,
         /// Total number of invalid lines.
         count: usize,
+        /// The faults that belong to no line, such as a deletion that a prune cannot make.
+        others: Vec<Fault>,
     },
     /// The request has no valid API key or token. Holds the reason.
     Unauthenticated(&'static str),
@@ -232,7 +234,7 @@ impl Problem {
                 [first, ..] => format!("{} errors; the first: {first}", faults.len()),
                 [] => "the request is invalid".to_owned(),
             },
-            Problem::InvalidLines { lines, count } => {
+            Problem::InvalidLines { lines, count, .. } => {
                 let first = lines.first().and_then(|bad| {
                     let FaultDocument { pointer, detail: message } = bad.errors.first()?.clone();
                     Some(format!("; the first: line {}: {}", bad.line, Fault { pointer, message }))
@@ -360,7 +362,10 @@ impl Problem {
             Problem::Invalid(faults) | Problem::Conflict { faults, .. } => {
                 document.errors = faults.iter().cloned().map(FaultDocument::from).collect();
             }
-            Problem::InvalidLines { lines, .. } => document.lines = lines.clone(),
+            Problem::InvalidLines { lines, others, .. } => {
+                document.lines = lines.clone();
+                document.errors = others.iter().cloned().map(FaultDocument::from).collect();
+            }
             Problem::Partial { applied, lines, .. } => {
                 document.applied = Some(*applied);
                 document.lines = lines.clone();

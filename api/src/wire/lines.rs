@@ -30,6 +30,7 @@ pub struct BadLines {
     kind: Option<String>,
     listed: Vec<BadLine>,
     count: usize,
+    others: Vec<Fault>,
 }
 
 impl BadLines {
@@ -50,6 +51,11 @@ impl BadLines {
     /// Counts further invalid lines whose faults are not known.
     pub fn add_unlisted(&mut self, count: usize) {
         self.count += count;
+    }
+
+    /// Records faults that belong to no line. They are listed only beside an invalid line.
+    pub fn add_others(&mut self, faults: &[Fault]) {
+        self.others.extend_from_slice(faults);
     }
 
     /// Runs `check`, and returns its result. If it finds faults, records the line as invalid and returns `None`.
@@ -73,9 +79,10 @@ impl BadLines {
     ///
     /// # Errors
     /// [`Problem::InvalidLines`].
-    pub fn into_result(self) -> Result<(), Problem> {
+    pub fn into_result(mut self) -> Result<(), Problem> {
         let count = self.count;
-        if count == 0 { Ok(()) } else { Err(Problem::InvalidLines { lines: self.into_listed(), count }) }
+        let others = std::mem::take(&mut self.others);
+        if count == 0 { Ok(()) } else { Err(Problem::InvalidLines { lines: self.into_listed(), count, others }) }
     }
 }
 
@@ -139,7 +146,7 @@ mod tests {
         let mut bad = BadLines::default();
         let lines = read(b"{\"a\": 1}\n\n[1]\n{\"b\": }\r\n{\"c\": 2}\n", &mut bad, &|| ());
         assert_eq!(lines.iter().map(|line| line.number).collect::<Vec<_>>(), [1, 5]);
-        let Err(Problem::InvalidLines { lines, count }) = bad.into_result() else { panic!("two lines are bad") };
+        let Err(Problem::InvalidLines { lines, count, .. }) = bad.into_result() else { panic!("two lines are bad") };
         assert_eq!((lines.iter().map(|line| line.line).collect::<Vec<_>>(), count), (vec![3, 4], 2));
     }
 
@@ -147,7 +154,7 @@ mod tests {
     fn no_more_bad_lines_are_listed_than_the_limit() {
         let mut bad = BadLines::default();
         read("1\n".repeat(BAD_LINES_MAX + 5).as_bytes(), &mut bad, &|| ());
-        let Err(Problem::InvalidLines { lines, count }) = bad.into_result() else { panic!("all lines are bad") };
+        let Err(Problem::InvalidLines { lines, count, .. }) = bad.into_result() else { panic!("all lines are bad") };
         assert_eq!((lines.len(), count), (BAD_LINES_MAX, BAD_LINES_MAX + 5));
     }
 }

@@ -52,6 +52,7 @@ impl Plan {
             self.bad_of(batch).add(line, faults);
         }
 
+        self.bad.add_others(&others);
         let Some(first) = others.first() else {
             self.bad.add_unlisted(trial.failures.unlisted);
             return Ok(());
