@@ -139,7 +139,8 @@ impl Handle {
         deadline: Instant,
     ) -> SetAction {
         let patience = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
-        let is_unused = self.with_history(view, &creations(set), patience).await.is_ok_and(|found| found.is_empty());
+        let is_unused =
+            self.with_history(view, &creations(&view.catalog, set), patience).await.is_ok_and(|found| found.is_empty());
         SetAction::Revert { id, has_history: !is_unused, restart }
     }
 
@@ -221,9 +222,10 @@ fn deletions(set: &ChangeSet) -> Vec<(Subject, bool)> {
     deleted
 }
 
-/// Returns the subjects that a set has created, as the deletions of its revert.
-fn creations(set: &ChangeSet) -> Vec<(Subject, bool)> {
+/// Returns the subjects that a set has created, as the deletions of its revert. Leaves out those that can lose no history.
+fn creations(catalog: &TenantCatalog, set: &ChangeSet) -> Vec<(Subject, bool)> {
     let created = set.content.writes().filter(|write| write.is_creation());
+    let created = created.filter(|write| !set.content.passes_visitors_on(write, catalog));
     created.map(|write| (write.subject.clone(), false)).collect()
 }
 
@@ -272,7 +274,7 @@ fn watched(catalog: &TenantCatalog, first: &Command, pieces: &[Piece]) -> Vec<(S
             (catalog.change_set(id).map(|set| deletions(set)).unwrap_or_default(), with_history)
         }
         SetAction::Revert { has_history: false, .. } if !catalog.settings().require_approval => {
-            return catalog.change_set(id).map(|set| creations(set)).unwrap_or_default();
+            return catalog.change_set(id).map(|set| creations(catalog, set)).unwrap_or_default();
         }
         _ => return Vec::new(),
     };

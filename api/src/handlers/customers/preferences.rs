@@ -11,6 +11,7 @@ use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{CustomerId, OptOut};
+use proffer_engine::profile::apply::visitors::visitor_key_of;
 use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
 use proffer_engine::profile::state::suppression::parse_hashed_id;
 use proffer_engine::value::Value;
@@ -229,10 +230,26 @@ fn resolve_id(catalog: &TenantCatalog, kind: EntityKind, id: &str, faults: &mut 
     }
 }
 
-/// Returns the warnings about the lines of an import of opt-outs.
-pub fn warnings_of(lines: &[Line]) -> BTreeSet<String> {
+/// Returns the `visitorKey` of each visitor of a site who opts out in the lines of an import.
+pub fn visitor_keys(lines: &[Line]) -> BTreeSet<&str> {
+    let opt_outs = lines.iter().filter(|line| line.members().get("optedOut") != Some(&Value::Bool(false)));
+    let ids = opt_outs.filter_map(|line| line.members().get("customerId")?.as_text());
+    ids.filter_map(visitor_key_of).filter(|key| !key.is_empty()).collect()
+}
+
+/// Returns the warnings about the lines of an import of opt-outs. `catalog` is the one that the import leaves.
+pub fn warnings_of(catalog: &TenantCatalog, lines: &[Line]) -> BTreeSet<String> {
     let lifts = lines.iter().any(|line| line.members().get("optedOut") == Some(&Value::Bool(false)));
     let warning = "lines with optedOut false change nothing; to remove an opt-out, use PATCH \
                    /api/v1/profiles/{customerId}/preferences";
-    BTreeSet::from_iter(lifts.then(|| warning.to_owned()))
+    let mut warnings = BTreeSet::from_iter(lifts.then(|| warning.to_owned()));
+
+    let unknown = visitor_keys(lines).into_iter().filter(|key| catalog.sites_of_visitors(key).next().is_none());
+    warnings.extend(unknown.map(|key| {
+        format!(
+            "no site has the visitorKey {key:?}, so its visitors who opted out CAN BE CONTACTED AGAIN; \
+             create their site with that visitorKey"
+        )
+    }));
+    warnings
 }

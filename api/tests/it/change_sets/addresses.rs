@@ -13,6 +13,8 @@ use crate::real_cases::Shop;
 
 const CHANNELS: [&str; 3] = ["mail", "fax", "post"];
 const KINDS: [&str; 3] = ["placements", "activities", "sites"];
+/// Stands for the pages of the site with an id.
+const PAGES: &str = "pages";
 /// The keys and names, which also collide with the ids.
 const WORDS: [&str; 4] = ["x", "y", "z", "id0"];
 const IDS: [&str; 3] = ["id0", "id1", "id2"];
@@ -60,7 +62,7 @@ async fn random_change(shop: &Shop, choices: &mut Choices<'_>) -> Value {
             "placements" => json!({}),
             "activities" => json!({"collectionId": "Everything", "fallbackOfferId": "F"}),
             _ => {
-                json!({"kind": "proffer", "trustClaimedIds": true, "filterBots": false, "callsPerSecondPerAddress": 0})
+                json!({"kind": "proffer", "visitorKey": id, "trustClaimedIds": true, "filterBots": false, "callsPerSecondPerAddress": 0})
             }
         };
         fields.into_iter().for_each(|(name, value)| body[name] = value);
@@ -118,7 +120,13 @@ async fn is_contacted(shop: &Shop, (kind, name): (&str, &str), customer: &str) -
     let (path, body) = match kind {
         "placements" => ("/api/v1/simulate".to_owned(), json!({"customerId": customer, "placement": name})),
         "activities" => ("/api/v1/simulate".to_owned(), json!({"customerId": customer, "activities": [name]})),
-        _ => (format!("/web/v1/{name}/decide"), json!({"customer": customer, "slots": ["first", "second"]})),
+        _ => {
+            // A site's own pages follow it to each new key.
+            let site = shop.by(Role::Admin, "GET", &format!("sites/{name}"), Value::Null).await.json();
+            let followed = site["siteKey"].as_str().filter(|_| site["id"] == name).unwrap_or("none");
+            let key = if kind == PAGES { followed } else { name };
+            (format!("/web/v1/{key}/decide"), json!({"customer": customer, "slots": ["first", "second"]}))
+        }
     };
     shop.node.call("POST", &path, &body.to_string()).await.json().to_string().contains(r#""content":"A""#)
 }
@@ -132,7 +140,8 @@ impl Reference {
     async fn lapses(&mut self, shop: &Shop) -> BTreeSet<&'static str> {
         let mut lapsed = BTreeSet::new();
         let names = BTreeSet::from_iter(WORDS.into_iter().chain(IDS));
-        for address in KINDS.into_iter().flat_map(|kind| names.iter().map(move |name| (kind, *name))) {
+        let by_name = KINDS.into_iter().flat_map(|kind| names.iter().map(move |name| (kind, *name)));
+        for address in by_name.chain(IDS.map(|id| (PAGES, id))) {
             if !is_contacted(shop, address, "anybody").await {
                 continue;
             }

@@ -352,7 +352,14 @@ async fn a_site_whose_slots_leave_a_channel_gets_a_warning() {
 
     let twin = |key: &str| json!({"name": key, "kind": "proffer", "siteKey": key, "allowedOrigins": origins});
     let heir = json!({"name": "heir", "kind": "proffer", "siteKey": "heir", "allowedOrigins": origins, "visitorKey": "shop-key"});
-    assert_eq!(lapses(&shop.post("sites", heir).await), 0);
+    let created = shop.post("sites", heir).await;
+    assert!(lapses(&created) == 1 && created.to_string().contains("new customer tokens"), "{created}");
+    let elsewhere = shop.put("sites/heir", json!({"slots": slots("Fax")})).await;
+    assert!(warns(&elsewhere, "channel mail", "1 site (heir)"), "{elsewhere}");
+    assert_eq!(lapses(&shop.put("sites/Shop", json!({"description": "Old"})).await), 0);
+
+    let moved = shop.put("sites/heir", json!({"siteKey": "heir2", "slots": slots("News")})).await;
+    assert_eq!(lapses(&moved), 1, "{moved}");
     assert_eq!(lapses(&shop.post("sites", twin("stranger")).await), 1);
 }
 
@@ -406,7 +413,7 @@ async fn no_route_deletes_the_last_site_of_visitors_who_opted_out() {
         let mut heir = site("store");
         heir["visitorKey"] = json!("shop");
         let set = shop.draft(Role::Admin, json!([deletion, {"kind": "sites", "set": heir}])).await;
-        assert!(lapses(&set) == 0 && !set["warnings"].to_string().contains("REFUSED"), "{set}");
+        assert!(lapses(&set) == 1 && !set["warnings"].to_string().contains("REFUSED"), "{set}");
         let published = shop.act(Role::Admin, &set, "publish", Value::Null).await;
         for (visitor, offers) in [("ann", 0), ("ben", 1)] {
             let request = json!({"visitor": visitor, "slots": ["news"]}).to_string();
@@ -417,6 +424,35 @@ async fn no_route_deletes_the_last_site_of_visitors_who_opted_out() {
         shop.act(Role::Admin, &published, "revert", Value::Null).await;
         assert_eq!(shop.get("sites/shop").await["visitorKey"], "shop");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prune_replaces_a_site_only_with_its_visitors_and_can_be_reverted() {
+    let shop = Shop::open().await;
+    let site = |name: &str, key: &str| json!({"name": name, "kind": "proffer", "siteKey": "new", "visitorKey": key});
+    let opt_outs = json!([{"customerId": "visitor:old:ann", "scope": "all"}]);
+    let imported = shop.post("import", json!({"opt-outs": opt_outs})).await;
+    assert!(imported.to_string().contains("no site has the visitorKey"), "{imported}");
+    let imported = shop.post("import", json!({"sites": [site("First", "old")], "opt-outs": opt_outs})).await;
+    assert!(!imported.to_string().contains("visitorKey"), "{imported}");
+
+    let prune = async |mut file: Value| {
+        for kind in ["channels", "offers", "creatives"] {
+            file[kind] = shop.get(kind).await["items"].take();
+        }
+        shop.by(Role::Admin, "POST", "import?prune=true", file).await
+    };
+    let refused = prune(json!({"sites": [site("Second", "new")]})).await.json();
+    assert!(refused["errors"].to_string().contains("visitorKey"), "{refused}");
+
+    let replaced = prune(json!({"sites": [site("Second", "old")]})).await.json();
+    shop.act(Role::Admin, &replaced["changeSet"], "revert", Value::Null).await;
+    let sites = shop.get("sites").await["items"].take();
+    assert!(sites.as_array().unwrap().len() == 1 && sites[0]["name"] == "First", "{sites}");
+
+    shop.node.ok("DELETE", "/api/v1/profiles/visitor:old:ann/opt-outs", "").await;
+    assert_refused(&prune(json!({"opt-outs": opt_outs})).await, 409, "prune cannot delete the site");
+    assert_eq!(shop.get("opt-outs").await["items"], json!([]));
 }
 
 #[tokio::test(start_paused = true)]

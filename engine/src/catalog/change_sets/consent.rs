@@ -51,13 +51,15 @@ impl Content {
         warnings.take(NAMES_LISTED_MAX).collect()
     }
 
-    /// Returns true if `write` deletes a site whose visitors stay with another site, once the writes are applied to `live`.
+    /// Returns true if the visitors of a site stay with another site when `write` deletes it, or when the revert of
+    /// its creation does. The writes are then applied to `live`, or taken back from it.
     pub fn passes_visitors_on(&self, write: &Write, live: &TenantCatalog) -> bool {
-        let Some(key) = write.old.visitor_key() else { return false };
+        let is_reverted = write.is_creation();
+        let Some(key) = write.old.visitor_key().or(write.new.visitor_key()) else { return false };
         let is_untouched = |id: &String| self.write(&Subject::Entity(EntityKind::Site, id.clone())).is_none();
+        let is_heir = |other: &Write| if is_reverted { &other.old } else { &other.new }.visitor_key() == Some(key);
 
-        live.sites_of_visitors(key).any(|site| is_untouched(&site.id))
-            || self.writes_of(EntityKind::Site).any(|other| other.new.visitor_key() == Some(key))
+        live.sites_of_visitors(key).any(|site| is_untouched(&site.id)) || self.writes_of(EntityKind::Site).any(is_heir)
     }
 
     /// Returns the writes that exclude an offer, or revoke a site's tokens or trust. O(writes).
@@ -198,7 +200,7 @@ fn separate_visitors(before: &TenantCatalog, after: &TenantCatalog, (_, old, new
 }
 
 /// Returns a warning if a site stops accepting the plain ids by which its pages identify customers, or takes
-/// over the `siteKey` of another site, whose tokens and visitors it does not know.
+/// over the `siteKey` or the `visitorKey` of another site, whose tokens it does not accept.
 fn unidentified_customers(before: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<String> {
     let Version::Entity(AnyEntity::Site(new), _) = new else { return None };
     let is_revoked = match old {
@@ -207,6 +209,7 @@ fn unidentified_customers(before: &TenantCatalog, (_, old, new): Edit<'_>) -> Op
         }
         // A site that returns accepts its tokens again.
         Version::Absent if before.sites().is_id_used(&new.id) => before.site(&new.body.site_key).is_some(),
+        Version::Absent if before.sites_of_visitors(new.body.visitor_key()).next().is_some() => true,
         _ => before.has_served(&new.body.site_key),
     };
 

@@ -32,6 +32,8 @@ struct Entry<'a> {
     key: Option<&'a str>,
     /// The ids of a placement's channel, an activity's placement, or the activities in a site's slots.
     targets: Vec<&'a str>,
+    /// A site's `visitorKey`.
+    visitor_key: Option<&'a str>,
 }
 
 /// A name by which a request can ask for offers, and the channels whose opt-outs then apply.
@@ -42,6 +44,8 @@ pub(crate) struct Address<'a> {
     pub(crate) holder: (&'a str, &'a str),
     /// The sorted ids of the channels. Only a site can have more than one.
     channels: Vec<&'a str>,
+    /// The channels that all holders have. Only a `visitorKey` can have several holders, each with its own `Address`.
+    common_channels: Vec<&'a str>,
 }
 
 impl Address<'_> {
@@ -53,11 +57,11 @@ impl Address<'_> {
 
     /// Stores the address in `last`. Returns the channels that it replaces, or `None` if they are the same.
     fn store(&self, last: &mut LastChannels) -> Option<Vec<String>> {
-        if last.get(&self.hash).is_some_and(|known| *known == self.channels) {
+        if last.get(&self.hash).is_some_and(|known| *known == self.common_channels) {
             return None;
         }
 
-        let channels = self.channels.iter().map(|channel| (*channel).to_owned()).collect();
+        let channels = self.common_channels.iter().map(|channel| (*channel).to_owned()).collect();
         Some(last.insert_cow(self.hash, channels).unwrap_or_default())
     }
 }
@@ -119,9 +123,32 @@ impl<'a> Directory<'a> {
             let channels = Vec::from_iter(self.channels(kind, id));
             let hash = hash_of(kind, name);
             let holder = (id, self.0[&(kind, id)].name);
-            (!channels.is_empty()).then_some(Address { kind, hash, holder, channels })
+            (!channels.is_empty()).then(|| Address { kind, hash, holder, common_channels: channels.clone(), channels })
         });
-        addresses.collect()
+        addresses.chain(self.page_addresses()).collect()
+    }
+
+    /// Returns the id and the `visitorKey` of each site with slots. They follow its pages to another key or site.
+    fn page_addresses(&self) -> Vec<Address<'a>> {
+        let mut addresses = Vec::new();
+        for (&(kind, id), entry) in &self.0 {
+            let Some(visitor_key) = entry.visitor_key.filter(|_| !entry.targets.is_empty()) else { continue };
+            for field in [("id", id), ("visitorKey", visitor_key)] {
+                let hash = xxh3_64(&codec::encode(&(kind, field)));
+                let holder = (id, entry.name);
+                let channels = Vec::from_iter(self.channels(kind, id));
+                addresses.push(Address { kind, hash, holder, channels, common_channels: Vec::new() });
+            }
+        }
+
+        for place in 0..addresses.len() {
+            let own = &addresses[place];
+            let holders = || addresses.iter().filter(|other| other.hash == own.hash);
+            let mut common = own.channels.clone();
+            common.retain(|channel| holders().all(|holder| holder.channels.contains(channel)));
+            addresses[place].common_channels = common;
+        }
+        addresses
     }
 
     /// Stores the channels of every address in `last`.
@@ -166,18 +193,21 @@ enum Role {
 type Placed<'a> = ((EntityKind, &'a str), Entry<'a>);
 
 fn placement_entry<'a>(id: &'a str, body: &'a Placement) -> Placed<'a> {
-    let entry = Entry { name: &body.name, key: body.key.as_deref(), targets: vec![&body.channel_id.0] };
+    let entry =
+        Entry { name: &body.name, key: body.key.as_deref(), targets: vec![&body.channel_id.0], visitor_key: None };
     ((EntityKind::Placement, id), entry)
 }
 
 fn activity_entry<'a>(id: &'a str, body: &'a Activity) -> Placed<'a> {
-    let entry = Entry { name: &body.name, key: body.key.as_deref(), targets: vec![&body.placement_id.0] };
+    let entry =
+        Entry { name: &body.name, key: body.key.as_deref(), targets: vec![&body.placement_id.0], visitor_key: None };
     ((EntityKind::Activity, id), entry)
 }
 
 fn site_entry<'a>(id: &'a str, body: &'a Site) -> Placed<'a> {
     let targets = body.slots.iter().map(|slot| slot.activity_id.0.as_str()).collect();
-    ((EntityKind::Site, id), Entry { name: &body.name, key: Some(&body.site_key), targets })
+    let entry = Entry { name: &body.name, key: Some(&body.site_key), targets, visitor_key: Some(body.visitor_key()) };
+    ((EntityKind::Site, id), entry)
 }
 
 impl TenantCatalog {

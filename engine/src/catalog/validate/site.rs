@@ -164,7 +164,7 @@ fn check_visitor_key(site: &mut Site, context: &Context<'_, Site>, findings: &mu
             "visitorKey",
             format!(
                 "cannot be changed from {stored:?}, because visitors would lose their opt-outs; \
-                 omit it, or create another site"
+                 set it to that value again, even if the siteKey changes"
             ),
         ),
         (Some(_), _) => {}

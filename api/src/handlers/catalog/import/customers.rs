@@ -148,7 +148,7 @@ impl Plan {
                     return Err(Problem::Forbidden(message.to_owned()));
                 }
 
-                self.results[data.batch].all_warnings = preferences::warnings_of(&data.lines);
+                self.results[data.batch].all_warnings = preferences::warnings_of(after, &data.lines);
                 Writes::OptOuts(opt_outs)
             }
             Kind::History => {
@@ -170,6 +170,14 @@ impl Plan {
             Kind::Entity(_) | Kind::Settings => unreachable!("these kinds become changes"),
         };
         Ok(())
+    }
+
+    /// Returns the sites whose visitors have opt-outs among the lines that are not checked yet.
+    pub(super) fn opted_out_sites(&self, live: &TenantCatalog) -> Vec<Subject> {
+        let opt_outs = self.customers.iter().filter(|data| matches!(data.writes, Writes::Unchecked(Kind::OptOuts)));
+        let keys = opt_outs.flat_map(|data| preferences::visitor_keys(&data.lines));
+        let sites = keys.flat_map(|key| live.sites_of_visitors(key));
+        sites.map(|site| Subject::Entity(EntityKind::Site, site.id.clone())).collect()
     }
 
     /// Returns the new entities that opt-outs name.

@@ -109,6 +109,8 @@ async fn carry_out(ctx: &Arc<RequestContext>, mut plan: Plan) -> Result<(Importe
     let mut with_history = Vec::new();
     if !plan.pruned.is_empty() {
         with_history = ctx.handle().with_history(&ctx.view, &plan.pruned, ctx.deadline).await?;
+        // The import's own opt-outs are written before its deletions.
+        with_history.extend(plan.opted_out_sites(&ctx.view.catalog));
     }
 
     let (mut plan, (write, rehearsed)) = run_with_pauses(ctx, move |ctx, pace| {
