@@ -492,6 +492,7 @@ impl From<Error> for Problem {
             Error::Unavailable { .. }
             | Error::NotLed { .. }
             | Error::WrongShard { .. }
+            | Error::Forwarded { .. }
             | Error::Expired
             | Error::Unknown => Problem::Unavailable { message, retry_after_ms: retry, outcome },
             Error::Partial { applied, asked, cause, .. } => Problem::Partial {

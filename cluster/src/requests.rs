@@ -16,6 +16,7 @@ use proffer_engine::keys::{
     ShardId, TenantId,
 };
 use proffer_engine::model::settings::currency::{Amount, Currency};
+use proffer_engine::profile::apply;
 use proffer_engine::profile::command::decision::{Decision, RemovalReason};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{DecisionId, Position};
@@ -435,6 +436,12 @@ pub struct Responded {
     pub over_cap: bool,
     /// True if a refund exceeded the remaining value of its order. Only the remaining value was counted.
     pub exceeds_order: bool,
+}
+
+impl From<apply::Responded> for Responded {
+    fn from(apply::Responded { duplicate, late, repeat, over_cap, exceeds_order }: apply::Responded) -> Self {
+        Responded { recorded: true, duplicate, late, repeat, over_cap, exceeds_order }
+    }
 }
 
 /// A copy of a customer's profile, with attribute and segment names as text.

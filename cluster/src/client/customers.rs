@@ -9,15 +9,16 @@ use proffer_engine::profile::apply::merging::key_scope;
 use proffer_engine::profile::command::measuring::{EventRequest, metric_over_budget};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{PutProfile, Release, ShardOp};
+use proffer_engine::profile::command::{Forward, Idempotency, PutProfile, Release, ShardOp};
 use proffer_engine::profile::records::{LogRecord, RecordBody};
+use proffer_engine::profile::store::key_table::KeyKind;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use crate::catalog::view::{CatalogAt, TenantView};
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{
-    CustomerEvent, DecideRequest, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
+    CustomerEvent, DecideRequest, Lookup, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
 };
 use crate::requests::{Call, CallKey, Decided, Found, ProfileView, RespondRequest, Responded};
 use crate::routing::{CallResult, CustomerCall, FailedStep, Retry, is_unchanged, repeat};
@@ -192,16 +193,29 @@ impl Handle {
     async fn record(&self, event: CustomerEvent, call: Call) -> Result<Responded, Error> {
         self.leased(call.deadline).await?;
         let view = self.known(event.tenant())?;
-        if call.idempotency.is_none() {
+        let Some(CallKey { key, body }) = call.idempotency else {
             return Err(Error::Invalid("an outcome or event requires an idempotency key".to_owned()));
-        }
+        };
+
+        let (kind, order, is_opt_out) = match &event {
+            CustomerEvent::Outcome(request) => (KeyKind::Outcome, &request.order, request.opt_out.is_some()),
+            CustomerEvent::Event(request) => (KeyKind::Event, &request.order, false),
+        };
+        let until = self.time()?.plus_ms(view.catalog.quotas().outcome_key_ms());
+        let keyed = Forward {
+            tenant: view.tenant.clone(),
+            customer: event.customer().clone(),
+            kind,
+            idempotency: Idempotency { key, body, until },
+            is_urgent: is_opt_out || order.as_ref().is_some_and(|order| order.refund.is_some()),
+        };
+
         let erasure_digest = self.local().slot_key.digest(event.tenant(), &event.customer().0);
         let record = Arc::new(RecordRequest { event, call, erasure_digest });
-        let request = |customer: &CustomerId| ShardRequest::Record(record_for(&record, customer));
-        let (_, result) = self
-            .call_following_merges(&view, record.event.customer(), Retry::Idempotent, &request, call.deadline)
-            .await?;
-        let CallResult::Answered(ShardAnswer::Recorded(responded), _) = result else { return Err(Error::Unknown) };
+        let request = |customer: &CustomerId| ShardRequest::Record(record_for(&record, &keyed, customer));
+        let ShardAnswer::Recorded(responded) = self.call_once(&view, &keyed, &request, call).await? else {
+            return Err(Error::Unknown);
+        };
         Ok(responded)
     }
 
@@ -241,6 +255,7 @@ impl Handle {
                 patch.opt_outs.clear = false;
                 patch.opt_outs.remove.clear();
             }
+            patch.idempotency = patch.idempotency.map(|key| key.forwarded(customer, &id));
             ShardOp::PatchProfile { tenant, customer: id, patch }
         };
 
@@ -248,7 +263,20 @@ impl Handle {
         if customer.is_visitor() && only_lifts {
             return self.write_one(tenant, customer, op(tenant.clone(), customer.clone()), call).await;
         }
-        self.write_following_merges(tenant, customer, &op, call).await.map(drop)
+        let Some(idempotency) = patch.idempotency else {
+            return self.write_following_merges(tenant, customer, &op, call).await.map(drop);
+        };
+
+        let is_urgent = !patch.opt_outs.add.is_empty();
+        let keyed = Forward {
+            tenant: tenant.clone(),
+            customer: customer.clone(),
+            kind: KeyKind::Event,
+            idempotency,
+            is_urgent,
+        };
+        let request = |id: &CustomerId| write_request(tenant, op(tenant.clone(), id.clone()), call.trust);
+        self.call_once(&*self.known(tenant)?, &keyed, &request, call).await.map(drop)
     }
 
     /// Returns the profile of a customer, or the profile that it was merged into.
@@ -393,6 +421,51 @@ impl Handle {
         }
     }
 
+    /// As [`Handle::call_following_merges`], for a call whose key is stored in a key table. Before the call follows a merge,
+    /// the named id notes where it goes. So a retry finds the key after that id has begun to lead elsewhere.
+    async fn call_once(
+        &self,
+        view: &TenantView,
+        keyed: &Forward,
+        request: MakeRequest<'_>,
+        call @ Call { deadline, trust, .. }: Call,
+    ) -> Result<ShardAnswer, Error> {
+        let mut customer = keyed.customer.clone();
+        let mut moves = 0;
+        let mut in_doubt = false;
+        let doubt = |error: Error, in_doubt: bool| if in_doubt && error.retryable() { error.in_doubt() } else { error };
+
+        loop {
+            let slot = match self.call(view, &customer, Retry::Idempotent, request, deadline).await {
+                Ok(CallResult::Answered(answer, _)) => return Ok(answer),
+                Ok(CallResult::Decided(_) | CallResult::DecidedElsewhere(_)) => return Err(Error::Unknown),
+                Err(Error::Moved { into }) if moves < MOVES_MAX => {
+                    customer = into;
+                    Some(self.local().slot(&view.tenant, &customer))
+                }
+                Err(Error::Forwarded { slot }) if moves < MOVES_MAX => {
+                    let lookup = Lookup::Forwarded { call: Box::new(keyed.clone()), slot, trust };
+                    let lookup = ShardRequest::Lookup(view.tenant.clone(), lookup);
+                    let answer = Box::pin(self.inner.leader_client.call_slot(slot, &lookup, deadline)).await;
+                    if let answer @ ShardAnswer::Recorded(_) = answer.map_err(|error| doubt(error, true))? {
+                        return Ok(answer);
+                    }
+                    None
+                }
+                Err(Error::Unknown) if !in_doubt && Instant::now() < deadline => {
+                    in_doubt = true;
+                    continue;
+                }
+                Err(error) => return Err(doubt(error, in_doubt)),
+            };
+
+            moves += 1;
+            let note = ShardOp::Forward(Box::new(keyed.clone()), slot);
+            let noted = Box::pin(self.write_one(&view.tenant, &keyed.customer, note, call)).await;
+            noted.map_err(|error| doubt(error, in_doubt))?;
+        }
+    }
+
     /// As [`Handle::call_following_merges`], but ends an alias instead of following it. The answer is always about `named`.
     async fn call_ending_alias(
         &self,
@@ -444,10 +517,12 @@ fn decide_for(decide: &Arc<DecideRequest>, customer: &CustomerId) -> Arc<DecideR
     decide
 }
 
-/// Readdresses an outcome or event to `customer`.
-fn record_for(record: &Arc<RecordRequest>, customer: &CustomerId) -> Arc<RecordRequest> {
+/// Readdresses an outcome or event to `customer`. The idempotency key stays scoped to the original id.
+fn record_for(record: &Arc<RecordRequest>, keyed: &Forward, customer: &CustomerId) -> Arc<RecordRequest> {
     let mut record = Arc::clone(record);
-    if record.event.customer() != customer {
+    if keyed.customer != *customer {
+        let Idempotency { key, body, .. } = keyed.idempotency.forwarded(&keyed.customer, customer);
+        Arc::make_mut(&mut record).call.idempotency = Some(CallKey { key, body });
         match &mut Arc::make_mut(&mut record).event {
             CustomerEvent::Outcome(request) => request.customer = customer.clone(),
             CustomerEvent::Event(request) => request.customer = customer.clone(),

@@ -13,6 +13,7 @@ use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, MetricKey, OfferKey, OptOut, Revision, SchemaKey, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::apply::redemptions::{CodeOwner, OwnerSearch};
+use proffer_engine::profile::command::Forward;
 use proffer_engine::profile::command::handover::ParcelPart;
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::redemption::{CodeCall, Shortage, Verdict};
@@ -117,6 +118,7 @@ impl ShardRequest {
                 tenant,
                 Lookup::Transfer { customer, .. } | Lookup::Arrival { customer, .. } | Lookup::Erasure { customer, .. },
             ) => holds(tenant, customer),
+            ShardRequest::Lookup(_, Lookup::Forwarded { slot, .. }) => share.slots.contains(*slot),
             ShardRequest::Scan(_, portion) => share.slots.covers(&portion.slots),
             ShardRequest::Lookup(_, Lookup::Held(_, expected)) => *expected == share.slots,
             ShardRequest::Lookup(_, Lookup::KnownNames(_) | Lookup::Usage | Lookup::Evidence(_))
@@ -266,6 +268,8 @@ pub(crate) enum Lookup {
     Evidence(Option<OfferKey>),
     /// Finds whether the customer was erased after the time `at`.
     Erasure { customer: CustomerId, at: Timestamp, trust: Trust },
+    /// Finds the answer to a call that was forwarded to a profile in `slot`. Without one, the answer is `Seen(false)`.
+    Forwarded { call: Box<Forward>, slot: Slot, trust: Trust },
 }
 
 /// The part of a shard that a scan reads.

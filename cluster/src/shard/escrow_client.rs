@@ -150,6 +150,7 @@ impl EscrowClient {
             }
             ShardOp::Fence(_)
             | ShardOp::Level(_)
+            | ShardOp::Forward(..)
             | ShardOp::ListErasure { .. }
             | ShardOp::KeepUpEvidence { .. }
             | ShardOp::Log(_)

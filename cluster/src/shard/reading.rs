@@ -183,6 +183,10 @@ pub(super) fn look_up(
             let digest = state.share().key.digest(tenant, &customer.0);
             ShardAnswer::Seen(was_erased_after((state, state), tenant, digest, *at, *trust))
         }
+        Lookup::Forwarded { call, slot, trust } => {
+            let answer = state.forwarded_answer(call, *slot, *trust).map_err(|refusal| refused(&refusal))?;
+            answer.map_or(ShardAnswer::Seen(false), |answer| ShardAnswer::Recorded(answer.into()))
+        }
         Lookup::Usage => ShardAnswer::Usage(state.usage(tenant), state.share().quota_slots()),
     })
 }

@@ -8,6 +8,7 @@ use proffer_engine::expr::Spender;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::ledger::contribution::OrderError;
+use proffer_engine::profile::slots::Slot;
 
 use crate::types::limits::RETRY_AFTER_START_MS;
 use crate::types::remedy::{self, REPLACE_OR_RESTORE};
@@ -131,6 +132,12 @@ pub enum Error {
          several people share this customer id, or wait until older history expires"
     )]
     ProfileFull,
+    /// An earlier attempt of the call went to a profile that its id no longer leads to. This attempt had no effect.
+    #[error("the customer id has led to another profile since an earlier attempt; retry the request")]
+    Forwarded {
+        /// The slot of that profile.
+        slot: Slot,
+    },
 }
 
 impl Error {
@@ -185,6 +192,7 @@ impl Error {
             | Error::NotLed { .. }
             | Error::Expired
             | Error::Moved { .. }
+            | Error::Forwarded { .. }
             | Error::Unmergeable(_)
             | Error::Order(_)
             | Error::WrongShard { .. }
@@ -256,6 +264,7 @@ fn decode_error<D: Decoder>(from: &mut D, may_be_partial: bool) -> Result<Error,
         18 => Error::Order(Decode::decode(from)?),
         19 => Error::WrongShard { epoch: Decode::decode(from)? },
         20 => Error::ProfileFull,
+        21 => Error::Forwarded { slot: Decode::decode(from)? },
         _ => {
             return Err(DecodeError::Other(
                 "a peer sent an unknown or nested kind of error; check that all nodes run compatible releases",

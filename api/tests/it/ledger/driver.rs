@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proffer_cluster::ports::clock::Clock;
 use proffer_engine::catalog::Role;
-use proffer_oracle::ledger::{Customer, Entry, Fact, Ledger, Numbers};
+use proffer_oracle::ledger::{Entry, Fact, Ledger, Numbers};
 use serde_json::{Value, json};
 
 use super::catalog::{Edit, catalog};
@@ -75,28 +75,6 @@ fn record(ledger: &mut Ledger, step: &Step) {
     }
 }
 
-/// The messages that were sent under an alias, each with the profile that has kept its key.
-#[derive(Default)]
-struct Forwarded(Vec<(Entry, Customer)>);
-
-impl Forwarded {
-    /// Notes a message. Returns true for a retry whose alias no longer leads to that profile.
-    /// The product counts such a retry again, which is an open fault (docs/adr/0079).
-    fn misses_key(&mut self, ledger: &Ledger, entry: Entry) -> bool {
-        let person = ledger.resolve(entry.customer);
-        if self.0.iter().any(|(first, keeper)| first.is_same_message(entry) && *keeper != person) {
-            return true;
-        }
-
-        let needs_key =
-            matches!(entry.fact, Fact::Outcome { decision: None, .. } | Fact::Donation { .. } | Fact::Refund { .. });
-        if needs_key && person != entry.customer {
-            self.0.push((entry, person));
-        }
-        false
-    }
-}
-
 pub struct Driver {
     node: Node,
     /// Another cluster, which imports the exported profiles.
@@ -142,10 +120,9 @@ impl Driver {
         let mut ledger = Ledger::default();
         let mut differences = Vec::new();
         let mut accepted = Vec::new();
-        let mut forwarded = Forwarded::default();
 
         for step in history {
-            if !step.can_follow(&accepted) || forwarded.misses_key(&ledger, step.entry) {
+            if !step.can_follow(&accepted) {
                 continue;
             }
 

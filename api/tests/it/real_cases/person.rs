@@ -2,12 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use axum::body::Body;
+use axum::http::Request;
+use proffer_engine::catalog::Role;
 use proffer_engine::limits::MERGES_PER_PROFILE;
 use proffer_fuzz::{Choices, soak};
 use serde_json::{Map, Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{NOTHING, Shop, names};
+use crate::node::key_of;
 
 async fn status(shop: &Shop, method: &str, path: &str, body: Value) -> u16 {
     let body = if body.is_null() { String::new() } else { body.to_string() };
@@ -126,6 +130,52 @@ async fn a_merge_that_is_refused_for_too_many_ids_copies_no_opt_out_of_a_third_p
 
     assert_eq!(merge(&shop, "lead", "alias-0").await, 409);
     assert_eq!(names(&shop.simulate("ann").await), NOTHING);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_under_a_merged_id_counts_once_wherever_that_id_leads_by_then() {
+    for (id, method, path, body) in [
+        ("lead", "POST", "profiles/bob/merge", json!({"from": "ann"})),
+        ("lead", "DELETE", "profiles/ann", Value::Null),
+        ("lead", "DELETE", "profiles/lead/alias", Value::Null),
+        ("visitor:1", "POST", "profiles/bob/merge", json!({"from": "visitor:1"})),
+    ] {
+        let shop = Shop::open().await;
+        shop.post("behavioral-metrics", json!({"name": "gifts", "events": ["gift"]})).await;
+        merge(&shop, id, "ann").await;
+        let click = json!({"customerId": id, "offerId": "A", "outcome": "click", "idempotencyKey": "1"});
+        let gift = json!({"customerId": id, "type": "gift", "idempotencyKey": "1"});
+
+        for is_retry in [false, true] {
+            assert_eq!(shop.post("respond", click.clone()).await["duplicate"], is_retry, "{path}");
+            assert_eq!(shop.post("events", gift.clone()).await["duplicate"], is_retry, "{path}");
+            if !is_retry {
+                assert!(status(&shop, method, path, body.clone()).await < 300, "{path}");
+            }
+        }
+        assert_eq!(shop.get("reports").await["items"][0]["clicks"], 1, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_under_an_alias_is_repeated_after_a_further_merge() {
+    let shop = Shop::open().await;
+    let decide = async |id: &str| {
+        let body = Body::from(json!({"customerId": id}).to_string());
+        let request = Request::post("/api/v1/recommend").header("X-API-Key", key_of(Role::Channel));
+        let request = request.header("Content-Type", "application/json").header("Idempotency-Key", "1");
+        let reply = shop.node.send(request.body(body).unwrap()).await;
+        assert_eq!(reply.status, 200, "{}", reply.json());
+        reply.json()["recommendationId"].take()
+    };
+
+    let before_merge = decide("old").await;
+    merge(&shop, "old", "ann").await;
+    merge(&shop, "lead", "ann").await;
+    let under_alias = decide("lead").await;
+
+    merge(&shop, "ann", "bob").await;
+    assert_eq!([decide("old").await, decide("lead").await], [before_merge, under_alias]);
 }
 
 /// Reports the conversion of an order, or its refund if `value` is negative.

@@ -19,7 +19,6 @@ use crate::catalog::view::TenantView;
 use crate::inbox::pending::{CallStage, Pending, Served};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest, TrafficClass};
 use crate::ports::propose::Proposed;
-use crate::requests::Responded;
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::invariants::Violation;
@@ -334,14 +333,7 @@ impl ShardLeader {
                 Ok(Served::Decision(draft))
             }
             (_, CallStage::Accepted(accepted), _) => Ok(Served::Answer(ShardAnswer::Code(Box::new(Ok(*accepted))))),
-            (.., Outcome::Responded(responded)) => Ok(Served::Answer(ShardAnswer::Recorded(Responded {
-                recorded: true,
-                duplicate: responded.duplicate,
-                late: responded.late,
-                repeat: responded.repeat,
-                over_cap: responded.over_cap,
-                exceeds_order: responded.exceeds_order,
-            }))),
+            (.., Outcome::Responded(responded)) => Ok(Served::Answer(ShardAnswer::Recorded(responded.into()))),
             (.., Outcome::Took(_) | Outcome::Released { .. } | Outcome::Imported { .. } | Outcome::Done) => {
                 Err(Error::Unknown)
             }
@@ -447,6 +439,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         Refusal::Moving => Error::NotLed { reason: refusal.to_string() },
         Refusal::WrongShard { epoch } => Error::WrongShard { epoch: *epoch },
         Refusal::Moved { into } => Error::Moved { into: into.clone() },
+        Refusal::Forwarded { slot } => Error::Forwarded { slot: *slot },
         Refusal::Order(why) => Error::Order(*why),
         Refusal::Unmergeable(why) => Error::Unmergeable(why.to_string()),
     }

@@ -41,6 +41,7 @@ use crate::profile::apply::merging::Unmergeable;
 use crate::profile::command::{DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardOp};
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::records::LogRecord;
+use crate::profile::slots::Slot;
 use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::combining::fill;
 use crate::profile::state::{Named, Profile};
@@ -195,6 +196,12 @@ pub enum Refusal {
          be corrected or removed; leave that line out"
     )]
     ImportExpired,
+    /// The call's key was sent to a profile that its id no longer leads to. The caller must look for the answer there.
+    #[error("the customer id has led to another profile since an earlier attempt; retry the request")]
+    Forwarded {
+        /// The slot of that profile.
+        slot: Slot,
+    },
 }
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the
@@ -292,6 +299,7 @@ fn run<L: StateReader>(
         ShardOp::Respond(respond) => return draft.respond(respond),
         ShardOp::Hold(hold) => draft.hold(hold)?,
         ShardOp::Codes(update) => draft.update_codes(update)?,
+        ShardOp::Forward(call, slot) => draft.forward(call, *slot),
         ShardOp::Past(past) => return draft.import_past(past),
         ShardOp::Event(event) => return draft.record_event(event),
         ShardOp::Release(release) => {
@@ -329,6 +337,7 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::ListErasure { .. }
         | ShardOp::TrimHistory { .. }
         | ShardOp::Codes(_)
+        | ShardOp::Forward(..)
         | ShardOp::KeepUpEvidence { .. }
         | ShardOp::Log(_)
         | ShardOp::Handover(_)

@@ -1,21 +1,69 @@
 //! Recognizes retries of outcomes, events and patches.
 //!
 //! The tag of a key holds 12 bits of the body's hash and the 4 flags of the first answer.
+//!
+//! A key is stored with the profile that has counted its call. If that call named a merged id, the id's own shard has
+//! noted the slot of that profile beforehand. So a retry finds the key, wherever the id leads by then.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::keys::{CustomerId, TenantId};
 use crate::profile::apply::draft::Draft;
+use crate::profile::apply::merging::key_scope;
 use crate::profile::apply::{Refusal, Responded};
 use crate::profile::command::trust::Trust;
-use crate::profile::command::{DecisionId, Idempotency};
+use crate::profile::command::{DecisionId, Forward, Idempotency};
+use crate::profile::slots::Slot;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::store::shard::ShardState;
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::time::{DAY_MS, Day, Timestamp};
 
 const FLAG_BITS: u32 = 4;
 /// Bounds the rounding of expiry times: a key is kept at most 1/`BUCKETS_MIN` longer than requested.
 const BUCKETS_MIN: i64 = 16;
+/// The tag of a forwarded key that no slot has an answer for.
+const NO_SLOT: u16 = u16::MAX;
+
+impl Idempotency {
+    /// Returns the key of a call under the id `named`, for the profile `target`. Only the slot of its digest changes.
+    pub fn forwarded(self, named: &CustomerId, target: &CustomerId) -> Self {
+        Idempotency { key: self.key ^ key_scope(named) ^ key_scope(target), ..self }
+    }
+
+    fn digest(&self, customer: &CustomerId, slot: Slot) -> u64 {
+        slot.digest(xxh3_64(&(self.key ^ key_scope(customer)).to_le_bytes()))
+    }
+}
+
+impl ShardState {
+    /// Returns the stored answer to a call that was forwarded to a profile in `slot`.
+    ///
+    /// # Errors
+    /// The idempotency key was used before with another request body.
+    pub fn forwarded_answer(&self, call: &Forward, slot: Slot, trust: Trust) -> Result<Option<Responded>, Refusal> {
+        let mut draft = Draft::new(self, self.log_time());
+        draft.trust = trust;
+
+        let digest = call.idempotency.digest(&call.customer, slot);
+        draft.find_key(&call.tenant, call.kind, digest).map(|tag| answer_in(tag, &call.idempotency)).transpose()
+    }
+}
+
+fn answer_in(tag: u16, call: &Idempotency) -> Result<Responded, Refusal> {
+    if tag >> FLAG_BITS != body_bits(call) >> FLAG_BITS {
+        return Err(Refusal::IdempotencyConflict);
+    }
+
+    Ok(Responded {
+        duplicate: true,
+        late: tag & 1 != 0,
+        repeat: tag & 2 != 0,
+        over_cap: tag & 4 != 0,
+        exceeds_order: tag & 8 != 0,
+    })
+}
 
 fn body_bits(call: &Idempotency) -> u16 {
     (call.body as u16) << FLAG_BITS
@@ -28,13 +76,17 @@ fn bucket_end(until: Timestamp, now: Timestamp) -> Timestamp {
 }
 
 impl<L: StateReader> Draft<'_, L> {
-    /// Returns the digest of one of a customer's keys. It lies in the customer's slot, and so moves with the profile.
-    fn digest_of(&self, id: &ProfileId, key: u128, seed: u64) -> u64 {
-        let slot = self.reader().share().key.slot(&id.tenant, &id.customer.0);
-        slot.digest(xxh3_64_with_seed(&key.to_le_bytes(), seed))
+    fn slot_of(&self, tenant: &TenantId, customer: &CustomerId) -> Slot {
+        self.reader().share().key.slot(tenant, &customer.0)
     }
 
-    fn digest(&self, id: &ProfileId, call: &Idempotency) -> u64 {
+    /// Returns the digest of one of a customer's keys. It lies in the customer's slot, and so moves with the profile.
+    fn digest_of(&self, id: &ProfileId, key: u128, seed: u64) -> u64 {
+        self.slot_of(&id.tenant, &id.customer).digest(xxh3_64_with_seed(&key.to_le_bytes(), seed))
+    }
+
+    /// Returns the digest under which [`Draft::forward`] stores a slot.
+    fn forward_digest(&self, id: &ProfileId, call: &Idempotency) -> u64 {
         self.digest_of(id, call.key, xxh3_64(id.customer.0.as_bytes()))
     }
 
@@ -50,29 +102,50 @@ impl<L: StateReader> Draft<'_, L> {
     /// Returns the stored answer if the call is a retry. This also works after the profile was merged or erased.
     ///
     /// # Errors
-    /// The idempotency key was used before with another request body.
+    /// The idempotency key was used before with another request body, or its answer may be in another slot.
     pub(crate) fn first_answer(
         &self,
         kind: KeyKind,
         id: &ProfileId,
         call: &Idempotency,
     ) -> Result<Option<Responded>, Refusal> {
-        let digest = self.digest(id, call);
-        let find = |kind| self.reader().key(&id.tenant, kind, digest, self.now());
+        let own_slot = self.slot_of(&id.tenant, &id.customer);
+        if let Some(tag) = self.find_key(&id.tenant, kind, call.digest(&id.customer, own_slot)) {
+            return answer_in(tag, call).map(Some);
+        }
+
+        let forwarded = self.find_key(&id.tenant, kind, self.forward_digest(id, call));
+        let Some(slot) = forwarded.filter(|tag| *tag != NO_SLOT).map(Slot) else { return Ok(None) };
+        match self.reader().profile(id).map(|profile| profile.check_active(self.now())) {
+            Some(Err(Refusal::Moved { into })) if self.slot_of(&id.tenant, &into) == slot => Ok(None),
+            Some(_) | None => Err(Refusal::Forwarded { slot }),
+        }
+    }
+
+    fn find_key(&self, tenant: &TenantId, kind: KeyKind, digest: u64) -> Option<u16> {
+        let find = |kind| self.reader().key(tenant, kind, digest, self.now());
         // A page and a server may report the same outcome.
         let of_site =
             || (kind == KeyKind::Outcome || self.trust != Trust::Key).then_some(KeyKind::SiteOutcome).and_then(find);
-        let Some(tag) = find(kind).or_else(of_site) else { return Ok(None) };
-        if tag >> FLAG_BITS != body_bits(call) >> FLAG_BITS {
-            return Err(Refusal::IdempotencyConflict);
+        find(kind).or_else(of_site)
+    }
+
+    /// Notes the slot that may get the answer to a call under a merged id; `None` if no other slot has it.
+    pub(crate) fn forward(&mut self, call: &Forward, slot: Option<Slot>) {
+        let id = ProfileId { tenant: call.tenant.clone(), customer: call.customer.clone() };
+        let digest = self.forward_digest(&id, &call.idempotency);
+        let tag = slot.map_or(NO_SLOT, |slot| slot.0);
+
+        // A retry must need no room.
+        if self.find_key(&id.tenant, call.kind, digest) != Some(tag) {
+            let until = bucket_end(call.idempotency.until, self.now());
+            self.keep_key(&id.tenant, call.kind, KeyEntry { digest, tag, until });
         }
-        Ok(Some(Responded {
-            duplicate: true,
-            late: tag & 1 != 0,
-            repeat: tag & 2 != 0,
-            over_cap: tag & 4 != 0,
-            exceeds_order: tag & 8 != 0,
-        }))
+    }
+
+    fn keep_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry) {
+        let kind = if self.trust == Trust::Key { kind } else { KeyKind::SiteOutcome };
+        self.writes.keys.push((tenant.clone(), kind, entry));
     }
 
     /// Keeps the answer to a call for its retries.
@@ -82,12 +155,11 @@ impl<L: StateReader> Draft<'_, L> {
             | u16::from(answer.over_cap) << 2
             | u16::from(answer.exceeds_order) << 3;
         let entry = KeyEntry {
-            digest: self.digest(id, call),
+            digest: call.digest(&id.customer, self.slot_of(&id.tenant, &id.customer)),
             tag: body_bits(call) | flags,
             until: bucket_end(call.until, self.now()),
         };
-        let kind = if self.trust == Trust::Key { kind } else { KeyKind::SiteOutcome };
-        self.writes.keys.push((id.tenant.clone(), kind, entry));
+        self.keep_key(&id.tenant, kind, entry);
     }
 
     /// Remembers that the visitor `id`, whose profile is being dropped, already counted for learning or an experiment

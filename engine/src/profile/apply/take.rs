@@ -197,6 +197,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         let keyed = take.idempotency.zip(take.answer.as_ref()).map(|(key, answer)| Keyed {
             key: key.key,
+            is_scoped: take.record.as_ref().is_some_and(|facts| facts.alias_hash.is_some()),
             body: key.body,
             until: key.until,
             decision: take.decision,

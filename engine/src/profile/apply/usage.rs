@@ -125,6 +125,7 @@ impl ShardOp {
                 | MergeStep::Unlink => None,
             },
             ShardOp::ListErasure { tenant, .. } => Some((tenant, Priority::Traffic)),
+            ShardOp::Forward(call, _) => Some((&call.tenant, or_opt_out(Priority::Traffic, call.is_urgent))),
             ShardOp::Take(take) => Some((&take.tenant, Priority::Traffic)),
             ShardOp::Respond(respond) => {
                 Some((&respond.tenant, or_opt_out(Priority::Traffic, respond.opt_out.is_some())))

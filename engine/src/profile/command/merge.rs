@@ -6,9 +6,11 @@ use crate::budget::escrow::EscrowAccount;
 use crate::budget::loans::LentTotals;
 use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, OptOut, SchemaKey, TenantId};
+use crate::profile::command::Idempotency;
 use crate::profile::state::merges::{Arrival, LoggedId, MergeId, SealedUnits};
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::{Exposure, InteractionHistory};
+use crate::profile::store::key_table::KeyKind;
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -105,4 +107,19 @@ pub struct ProfileTransfer {
     pub sealed_at: Timestamp,
     /// The merges into the profile, which the target inherits.
     pub arrivals: Vec<Arrival>,
+}
+
+/// An outcome, an event or a patch that has named a merged id, and that another profile counts.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Forward {
+    /// The id of the tenant.
+    pub tenant: TenantId,
+    /// The customer id that the call has named.
+    pub customer: CustomerId,
+    /// The table of the call's key.
+    pub kind: KeyKind,
+    /// The idempotency key of the call.
+    pub idempotency: Idempotency,
+    /// True for an opt-out or a refund, which a full quota must still accept.
+    pub is_urgent: bool,
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-pub use self::merge::{Merge, MergeStep, ProfileTransfer};
+pub use self::merge::{Forward, Merge, MergeStep, ProfileTransfer};
 use crate::budget::message::{AccountId, EscrowMessage};
 use crate::codec::decoded_size;
 use crate::keys::{
@@ -170,6 +170,8 @@ pub enum ShardOp {
     Past(Box<PastRecords>),
     /// Add or remove personal codes of a customer, or skip revoked codes.
     Codes(Box<CodeUpdate>),
+    /// Note the slot of the profile that a call under a merged id goes to. `None` removes the note.
+    Forward(Box<Forward>, Option<Slot>),
 }
 
 impl ShardOp {
@@ -191,6 +193,7 @@ impl ShardOp {
             | ShardOp::Release(_)
             | ShardOp::Past(_)
             | ShardOp::Codes(_)
+            | ShardOp::Forward(..)
             | ShardOp::ListErasure { .. }
             | ShardOp::TrimHistory { .. }
             | ShardOp::KeepUpEvidence { .. }
@@ -225,6 +228,7 @@ impl ShardOp {
             ShardOp::Hold(hold) => (&hold.tenant, &hold.customer),
             ShardOp::Past(past) => (&past.tenant, &past.customer),
             ShardOp::Codes(update) => (&update.tenant, &update.customer),
+            ShardOp::Forward(call, _) => (&call.tenant, &call.customer),
             ShardOp::DeleteProfile { tenant, customer, .. }
             | ShardOp::PatchProfile { tenant, customer, .. }
             | ShardOp::TrimHistory { tenant, customer, .. } => (tenant, customer),

@@ -94,8 +94,11 @@ impl InteractionHistory {
         self.lapsed = other.lapsed;
         // An id that comes for the second time has some that came with it before.
         let known: BTreeSet<u128> = self.keyed.iter().map(|keyed| keyed.key).collect();
-        for keyed in other.keyed.iter().filter(|keyed| !known.contains(&(keyed.key ^ scope))) {
-            self.keyed.push(Keyed { key: keyed.key ^ scope, ..keyed.clone() });
+        for keyed in other.keyed.iter() {
+            let key = if keyed.is_scoped { keyed.key } else { keyed.key ^ scope };
+            if !known.contains(&key) {
+                self.keyed.push(Keyed { key, is_scoped: true, ..keyed.clone() });
+            }
         }
         self.codes.append(&mut other.codes);
         if self.codes.len() > CODES_PER_PROFILE {

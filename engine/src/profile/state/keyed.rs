@@ -15,6 +15,8 @@ use crate::time::Timestamp;
 pub struct Keyed {
     /// Hash of the idempotency key.
     pub key: u128,
+    /// True if `key` is masked with the merged id that the call has named. A further merge must not mask it again.
+    pub is_scoped: bool,
     /// Hash of the request body.
     pub body: u64,
     /// Time when the key expires.

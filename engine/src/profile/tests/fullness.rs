@@ -373,6 +373,7 @@ impl Full {
             let answer = Arc::new(FirstAnswer { decision: decided(0), contended: false, metrics: Vec::new() });
             interactions.keyed.push(Keyed {
                 key: key.into(),
+                is_scoped: false,
                 body: 1,
                 until: NOW.plus_ms(DAY_MS),
                 decision: DecisionId(0),

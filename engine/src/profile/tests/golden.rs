@@ -340,6 +340,21 @@ fn totals_for_a_generation_keep_their_bytes() {
 }
 
 #[test]
+fn a_forwarded_key_keeps_its_bytes() {
+    let call = Forward {
+        tenant: TenantId::new("acme"),
+        customer: CustomerId::new("ann"),
+        kind: crate::profile::store::key_table::KeyKind::Event,
+        idempotency: Idempotency { key: 3, body: 4, until: Timestamp(5) },
+        is_urgent: true,
+    };
+    let forward = ShardOp::Forward(Box::new(call), Some(crate::profile::slots::Slot(6)));
+    let bytes = b"\x16\x04acme\x03ann\x01\x03\x04\x0a\x01\x01\x06";
+    assert_eq!(encode(&forward), bytes);
+    assert_eq!(decode::<ShardOp>("forward", bytes).unwrap(), forward);
+}
+
+#[test]
 fn a_shard_that_was_begun_anew_is_stored_with_its_generation() {
     let mut state = ShardState::new();
     state.begin_generation(3, (&crate::budget::ledger::Ledger::default(), ShardId(0)), Revision(7), Timestamp(5));

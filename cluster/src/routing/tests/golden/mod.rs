@@ -203,6 +203,17 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
         lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token(SiteRowKey(2)) }),
+        lookup(Lookup::Forwarded {
+            call: Box::new(proffer_engine::profile::command::Forward {
+                tenant: tenant(),
+                customer: customer("c"),
+                kind: proffer_engine::profile::store::key_table::KeyKind::Event,
+                idempotency: proffer_engine::profile::command::Idempotency { key: 3, body: 4, until: Timestamp(5) },
+                is_urgent: true,
+            }),
+            slot: Slot(6),
+            trust: Trust::Key,
+        }),
         lookup(Lookup::Evidence(Some(OfferKey(6)))),
         scan(Scan::History { tenant: tenant(), scopes: vec![HistoryScope::OptOut(OptOut::Offer(OfferKey(6)), true)] }),
         scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), include_visitors: true }),
@@ -376,6 +387,7 @@ fn name_of(answer: &Result<PeerAnswer, Error>) -> &'static str {
             Error::AnswerTooLarge => "answer too large",
             Error::Order(_) => "refund",
             Error::ProfileFull => "profile full",
+            Error::Forwarded { .. } => "forwarded",
         },
     }
 }
@@ -494,6 +506,7 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         Err(Error::AnswerTooLarge),
         Err(Error::Order(proffer_engine::profile::ledger::contribution::OrderError::OrderWithoutValue)),
         Err(Error::ProfileFull),
+        Err(Error::Forwarded { slot: Slot(6) }),
         Ok(PeerAnswer::Decided(Box::new(decided()))),
         Ok(PeerAnswer::Called(
             ShardAnswer::Profile(Some(Box::new(ProfileView {

@@ -24,6 +24,7 @@ pub(super) fn name(message: &Message) -> &'static str {
             ShardRequest::Lookup(_, Lookup::KnownNames(_)) => "known names",
             ShardRequest::Lookup(_, Lookup::Usage) => "usage",
             ShardRequest::Lookup(_, Lookup::Erasure { .. }) => "erasure",
+            ShardRequest::Lookup(_, Lookup::Forwarded { .. }) => "forwarded",
             ShardRequest::Lookup(_, Lookup::Evidence(_)) => "evidence",
             ShardRequest::Scan(Scan::History { .. }, _) => "history",
             ShardRequest::Scan(Scan::Customers { .. }, _) => "customers",
