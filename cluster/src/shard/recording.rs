@@ -11,7 +11,7 @@ use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{CapTake, CountEvent, Leader, ShardOp, TakeAccount};
-use proffer_engine::profile::ledger::facts::Order;
+use proffer_engine::profile::ledger::facts::{Order, OrderFacts};
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
@@ -178,19 +178,31 @@ impl ShardLeader {
             |cap| history.is_some_and(|history| history.reservations.of(cap).iter().any(|held| now < held.expires_at));
         let is_unproposed_view = provenance.trust == Trust::Key
             && matches!(event, CustomerEvent::Outcome(view) if view.outcome == IMPRESSION && view.proposition.is_none());
+        let is_short =
+            |account, amount| reader.account(account).is_some_and(|held| held.left().is_none() && held.free() < amount);
         let missing = |unit: &CapTake| {
             let TakeAccount::Global { account, amount } = unit.account else { return None };
-            let is_short = reader.account(account).is_some_and(|held| held.left().is_none() && held.free() < amount);
             let is_needed = unit.count_on != CountEvent::Impression || is_unproposed_view;
-            (is_short && is_needed && !is_held(unit.cap)).then_some(account)
+            (is_short(account, amount) && is_needed && !is_held(unit.cap)).then_some(account)
+        };
+        let missing_again = |(unit, ordered_at)| {
+            let TakeAccount::Global { account, amount } = unit else { return None };
+            let (current, held) = reader.current_account(account.tenant, account.cap, now)?;
+            (held.span().contains(ordered_at) && is_short(current, amount)).then_some(current)
         };
 
-        // Returns the accounts that lack units for the conversions of the order's redemptions.
+        // Returns the accounts that lack units for the conversions of the order's redemptions, or for a refunded order
+        // that a larger total lets stand again.
         let complete = |order: Option<&mut Order>| -> Vec<AccountId> {
             let Some(order) = order else { return Vec::new() };
             order.is_excess = provenance.is_excess;
             order.plan_candidates(&view.catalog, (&id, subject.profile), &escrow, &at);
-            order.candidates.iter().flat_map(|candidate| &candidate.caps).filter_map(missing).collect()
+            let caps = order.candidates.iter().flat_map(|candidate| &candidate.caps);
+            let mut missed: Vec<AccountId> = caps.filter_map(missing).collect();
+
+            let known = history.filter(|_| !order.is_refund()).and_then(|history| history.orders.get(order.hash));
+            missed.extend(known.iter().flat_map(OrderFacts::idle_units).filter_map(missing_again));
+            missed
         };
 
         let request = match event {

@@ -619,7 +619,7 @@ impl EscrowAccount {
         if self.cooling_ms == 0 {
             self.daily.correct(-i128::from(amount), spent_at);
         }
-        if now >= self.span.until || spent_at < self.span.from {
+        if !self.is_running(spent_at, now) {
             return 0;
         }
 
@@ -635,6 +635,29 @@ impl EscrowAccount {
         };
         self.give_back(amount);
         amount
+    }
+
+    /// Undoes [`EscrowAccount::refund`]. Outside the period, only the daily totals change. A rolling cap counts the amount
+    /// from `now`. Returns the time at which it counts; `None` if a running period has too few units.
+    pub(crate) fn spend_again(&mut self, amount: u64, spent_at: Timestamp, now: Timestamp) -> Option<Timestamp> {
+        let is_rolling = self.cooling_ms > 0;
+        if is_rolling || self.is_running(spent_at, now) {
+            if !self.spend(amount, now) && !self.overspend(amount, now) {
+                return None;
+            }
+            if is_rolling {
+                return Some(now);
+            }
+            self.daily.correct(-i128::from(amount), now);
+        }
+
+        self.daily.correct(amount.into(), spent_at);
+        Some(spent_at)
+    }
+
+    /// Returns true if the period has not ended by `now`, and includes the earlier time `at`.
+    pub(crate) fn is_running(&self, at: Timestamp, now: Timestamp) -> bool {
+        now < self.span.until && self.span.from <= at
     }
 
     /// Makes reserved units free again.

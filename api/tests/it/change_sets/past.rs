@@ -51,6 +51,12 @@ impl Shop {
             "orderId": number.to_string(), "conversionValue": value});
         self.report("respond", body).await;
     }
+
+    /// Reports a refunded order again with a larger total, as an event that names no offer.
+    async fn revive_order(&self, number: usize, total: i32) {
+        let body = json!({"customerId": format!("c{number}"), "type": "purchase", "orderId": number.to_string(), "value": total});
+        self.report("events", body).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,7 +96,25 @@ async fn a_reservation_across_midnight_counts_once_in_the_new_period() {
     assert_eq!(shop.sell_out().await, 3);
 }
 
-/// Mixes orders, refunds, merges, days and changes of the period, and compares the count with a list of the orders.
+#[tokio::test(start_paused = true)]
+async fn an_order_that_stands_again_counts_on_its_own_day() {
+    for per in ["day", "week"] {
+        let shop = Shop::with_cap(global_cap(3, per, "conversion", "strict")).await;
+        settle().await;
+        shop.numbered_order(1, 10).await;
+        shop.numbered_order(1, -10).await;
+
+        shop.settle_at("2026-06-02T12:00:00Z").await;
+        shop.revive_order(1, 20).await;
+        for (then, spent) in [("month", 1), ("day", 0), ("lifetime", 1)] {
+            shop.set_cap(global_cap(3, then, "conversion", "strict")).await;
+            settle().await;
+            assert_eq!(shop.spent_units().await, spent, "{per}, then {then}");
+        }
+    }
+}
+
+/// Mixes orders, refunds, larger totals, merges, days and changes of the period, and compares the count with a list of the orders.
 async fn check_periods(mut choices: Choices<'_>) {
     let enforcement = *choices.pick(&["strict", "soft"]);
     let mut per = "day";
@@ -100,8 +124,10 @@ async fn check_periods(mut choices: Choices<'_>) {
 
     let mut today = date(2026, 6, 1);
     let mut orders = Vec::new();
+    let mut refunded = Vec::new();
+    let mut totals = std::collections::BTreeMap::new();
     for step in 0..60 {
-        let action = choices.below(8);
+        let action = choices.below(10);
         eprintln!("step {step}: action {action} on {today}, per {per}");
         match action {
             0 => {
@@ -121,12 +147,20 @@ async fn check_periods(mut choices: Choices<'_>) {
                 tokio::join!(edit, order);
                 orders.push((step, today));
             }
-            3 if !orders.is_empty() => {
-                let (number, _) = orders.swap_remove(choices.below(orders.len()));
-                if choices.below(2) == 0 {
+            3 | 4 if !orders.is_empty() => {
+                let (number, day) = orders.swap_remove(choices.below(orders.len()));
+                if choices.below(2) == 0 && !totals.contains_key(&number) {
                     shop.post(&format!("profiles/m{step}/merge"), json!({"from": format!("c{number}")})).await;
                 }
                 shop.numbered_order(number, -10).await;
+                refunded.push((number, day));
+            }
+            5 if !refunded.is_empty() => {
+                let (number, day) = refunded.swap_remove(choices.below(refunded.len()));
+                let total = totals.entry(number).or_insert(10);
+                *total += 10;
+                shop.revive_order(number, *total).await;
+                orders.push((number, day));
             }
             _ => {
                 shop.numbered_order(step, 10).await;

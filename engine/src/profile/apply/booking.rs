@@ -53,8 +53,8 @@ impl<L: StateReader> Draft<'_, L> {
             }
 
             let (taken, surplus) = self.settle_units(history, order, &after);
-            for unit in taken {
-                add_spend(&mut own, order, (unit.offer, unit.source), unit.account.spend(), self.day);
+            for (unit, cost) in taken {
+                add_spend(&mut own, order, (unit.offer, unit.source), cost, self.day);
             }
             records.push(own);
             freed.push(surplus);
@@ -73,13 +73,13 @@ impl<L: StateReader> Draft<'_, L> {
         (records.concat(), has_lost_extreme)
     }
 
-    /// Leaves the order with the units that it needs. Returns the units that were taken, and those that it gives up.
+    /// Leaves the order with the units that it needs. Returns the units that were taken with their cost, and those that it gives up.
     fn settle_units(
         &mut self,
         history: &mut InteractionHistory,
         order: &mut OrderFacts,
         needs: &Contribution,
-    ) -> (Vec<Unit>, Vec<Unit>) {
+    ) -> (Vec<(Unit, Micros)>, Vec<Unit>) {
         let mut taken = Vec::new();
         let mut surplus = Vec::new();
         let mut seen = BTreeMap::<CapKey, usize>::new();
@@ -101,9 +101,9 @@ impl<L: StateReader> Draft<'_, L> {
                 surplus.extend((unit.state == UnitState::Taken).then_some(*unit));
                 unit.state = UnitState::Idle;
             } else if unit.state == UnitState::Idle {
-                let is_taken = self.take_idle_unit(history, unit);
-                unit.state = if is_taken { UnitState::Taken } else { UnitState::Refused };
-                taken.extend(is_taken.then_some(*unit));
+                let cost = self.take_idle_unit(history, unit);
+                unit.state = if cost.is_some() { UnitState::Taken } else { UnitState::Refused };
+                taken.extend(cost.map(|cost| (*unit, cost)));
             }
             number <= needs.kept_units
         });
@@ -111,7 +111,8 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Counts an order that was imported, or that stands again. A strict global cap counts it only if escrow has a unit.
-    fn take_idle_unit(&mut self, history: &mut InteractionHistory, unit: &mut Unit) -> bool {
+    /// Returns the money that a running budget has paid; `None` if the cap does not count the order.
+    fn take_idle_unit(&mut self, history: &mut InteractionHistory, unit: &mut Unit) -> Option<Micros> {
         let now = self.now();
         match unit.account {
             TakeAccount::Profile { window, .. } => {
@@ -119,14 +120,12 @@ impl<L: StateReader> Draft<'_, L> {
                 if can_count {
                     history.count_use(unit.cap, window, unit.at);
                 }
-                can_count
+                can_count.then_some(Micros(0))
             }
             TakeAccount::Global { account, amount } => {
-                let ordered_at = std::mem::replace(&mut unit.at, now);
-                let counting = self.account_counting(account, ordered_at);
-                let held =
-                    self.account(counting).filter(|held| counting == account || held.span().contains(ordered_at));
-                held.is_some_and(|held| held.spend(amount, now) || held.overspend(amount, now))
+                let held = self.account(self.account_counting(account, unit.at))?;
+                unit.at = held.spend_again(amount, unit.at, now)?;
+                Some(if held.is_running(unit.at, now) { unit.account.spend() } else { Micros(0) })
             }
         }
     }

@@ -445,6 +445,11 @@ impl OrderFacts {
         })
     }
 
+    /// Returns the units that the order has given back, each with its time. It takes them again if it stands again.
+    pub fn idle_units(&self) -> impl Iterator<Item = (TakeAccount, Timestamp)> {
+        self.units.iter().filter(|unit| unit.state == UnitState::Idle).map(|unit| (unit.account, unit.at))
+    }
+
     /// Adds a candidate, in place of an earlier plan for it.
     pub(crate) fn add_candidate(&mut self, mut candidate: Candidate) {
         let identity = |of: &Candidate| (of.claim.subject(), of.claim.origin.source, of.is_redemption());
