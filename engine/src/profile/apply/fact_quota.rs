@@ -1,7 +1,9 @@
 //! The quota `factBytes`. A full profile refuses further facts, and never forgets one to make room (docs/adr/0079).
 
 use crate::catalog::outcomes::{IMPRESSION, REDEMPTION};
-use crate::limits::{ERASED_ORDERS_PER_PROFILE, FACT_BYTES_WITH_REFUNDS, KNOWN_ORDER_BYTES, PAGE_ORDERS_PER_PROFILE};
+use crate::limits::{
+    ERASED_ORDERS_PER_PROFILE, FACT_BYTES_WITH_REFUNDS, KNOWN_ORDER_BYTES, ORDERS_PER_PROFILE, PAGE_ORDERS_PER_PROFILE,
+};
 use crate::profile::apply::Refusal;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::usage::Priority;
@@ -69,6 +71,18 @@ impl Write {
             Write::KnownOrder | Write::Reversal => share + share / 4,
         }
     }
+
+    /// Returns the number of orders that the write must stay below. An erasure must be able to keep the hash of each.
+    /// Pages get few, because some calls read all orders.
+    fn orders_max(self, trust: Trust) -> usize {
+        let has_key = trust == Trust::Key;
+        let share = if has_key { ORDERS_PER_PROFILE } else { PAGE_ORDERS_PER_PROFILE };
+        match self {
+            Write::Import | Write::Decision | Write::Report | Write::KnownOrder => share,
+            Write::Reversal if !has_key => share + share / 4,
+            Write::Reversal | Write::Reserved => ERASED_ORDERS_PER_PROFILE,
+        }
+    }
 }
 
 impl<L: StateReader> Draft<'_, L> {
@@ -81,10 +95,8 @@ impl<L: StateReader> Draft<'_, L> {
     pub(super) fn check_room_for_facts(&self, op: &ShardOp) -> Result<(), Refusal> {
         let Some((id, profile)) = self.writes.profiles.first() else { return Ok(()) };
 
-        // An erasure must be able to keep the hash of each order. Pages get few, because some calls read all orders.
-        let orders_max = if self.trust == Trust::Key { ERASED_ORDERS_PER_PROFILE } else { PAGE_ORDERS_PER_PROFILE };
         let half = Write::Report.limit(self.fact_bytes, self.trust, profile) / 2;
-        if profile.order_count() < orders_max && profile.fact_weight() <= half {
+        if profile.order_count() < Write::Report.orders_max(self.trust) && profile.fact_weight() <= half {
             return Ok(());
         }
 
@@ -95,8 +107,9 @@ impl<L: StateReader> Draft<'_, L> {
         let grows = |size: fn(&Profile) -> usize| size(profile) > stored.map_or(0, size);
 
         let needs_room = grows(Profile::fact_weight) || matches!(op, ShardOp::Hold(_));
-        let is_too_large = needs_room && !self.has_room(profile, Write::of(op, stored));
-        let has_too_many_orders = grows(Profile::order_count) && profile.order_count() >= orders_max;
+        let write = Write::of(op, stored);
+        let is_too_large = needs_room && !self.has_room(profile, write);
+        let has_too_many_orders = grows(Profile::order_count) && profile.order_count() >= write.orders_max(self.trust);
 
         // The groups of a lifetime metric never age, so events alone must not stop the customer's decisions.
         let is_plain_event = matches!(op, ShardOp::Event(event) if event.order.is_none());

@@ -15,9 +15,11 @@ use crate::primitives::counting::Window;
 use crate::profile::apply::{Outcome, Refusal, apply};
 use crate::profile::command::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
 use crate::profile::command::*;
+use crate::profile::ledger::facts::{Message, Order, RefundId};
 use crate::profile::ledger::offer_facts::{OutcomeFact, PropositionFact};
 use crate::profile::records::{Dimensions, LoggedSelection};
 use crate::profile::state::keyed::Keyed;
+use crate::profile::state::suppression::{ErasedOrder, Heirs};
 use crate::profile::state::*;
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::shard::ShardState;
@@ -605,4 +607,45 @@ fn a_profile_beyond_every_reserve_takes_an_opt_out_and_does_not_grow() {
     let profile = state.profile(&ann()).unwrap();
     assert_eq!(profile.opt_outs(), [OptOut::All]);
     assert_eq!(profile.fact_weight(), full.fact_weight());
+}
+
+#[test]
+fn a_profile_with_too_many_orders_still_takes_reserved_orders_and_early_refunds() {
+    let until = NOW.plus_ms(DAY_MS);
+    let erased = (1..16_384).map(|hash| ErasedOrder { hash, until, is_undone: false, heirs: Heirs::All });
+    let mut state = ShardState::new();
+    state.put_profile(&ann(), Profile::suppression(&[], &Vec::from_iter(erased)));
+
+    let report = |key: u128, id: &str, refund: Option<RefundId>, proposition| {
+        let order = Order {
+            id: id.into(),
+            hash: Order::hash_of(id, None),
+            until,
+            message: Message { refund, ..Message::default() },
+            kept_caps: Vec::new(),
+            is_excess: false,
+            promise: None,
+            is_mention: false,
+            names_ghost: false,
+            candidates: Vec::new(),
+        };
+        let outcome = respond(key, NOW, 1, OutcomeKey(4));
+        ShardOp::Respond(Box::new(Respond { order: Some(Box::new(order)), proposition, ..outcome }))
+    };
+    assert_eq!(run(&mut state, NOW, report(1, "new", None, None)), Outcome::Refused(Refusal::ProfileFull));
+
+    let reserving = take(1, NOW, vec![proposition(1, vec![unit(1, 9, Window::Lifetime, NOW)])]);
+    run(&mut state, NOW, ShardOp::Take(Box::new(reserving)));
+    for op in [
+        report(2, "reserved", None, Some((DecisionId(1), 1))),
+        report(3, "late", Some(RefundId::Given("1".to_owned())), None),
+        report(4, "late", None, None),
+    ] {
+        let outcome = run(&mut state, NOW, op);
+        assert!(matches!(outcome, Outcome::Responded(_)), "{outcome:?}");
+    }
+
+    let ProfileId { tenant, customer } = ann();
+    run(&mut state, NOW, ShardOp::DeleteProfile { tenant, customer, unlinked: Vec::new() });
+    assert_eq!(state.profile(&ann()).unwrap().erased_orders().len(), 16_385);
 }
