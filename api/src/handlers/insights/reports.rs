@@ -95,7 +95,7 @@ pub struct Row<'a> {
     /// The number of counted impressions. A merge that shows an earlier day's impression to be a duplicate lowers it.
     pub impressions: i64,
     /// The number of counted clicks.
-    pub clicks: u64,
+    pub clicks: i64,
     /// The number of counted conversions. Refunds do not lower it.
     pub conversions: i64,
     /// The number of redemptions of promotion codes, minus their refunds.
@@ -291,7 +291,7 @@ impl Table {
             refunds: sums.refunds,
             revenue: money(Micros(sums.revenue)),
             spend: money(Micros(sums.spend)),
-            click_rate: rate(sums.clicks, sums.impressions.try_into().unwrap_or(0)),
+            click_rate: rate(sums.clicks.try_into().unwrap_or(0), sums.impressions.try_into().unwrap_or(0)),
             fallback_rate: rate(sums.fallbacks, sums.proposed),
             incomplete: if by.day {
                 day < *complete_from || incomplete_days.contains(&day)

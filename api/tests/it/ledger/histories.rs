@@ -42,6 +42,8 @@ pub enum Feature {
     Holdout,
     /// The held-out customer also orders under another id, which is merged.
     HeldOutGuests,
+    /// The held-out customer clicks under either id, and names no decision.
+    HeldOutClicks,
     /// History lines with impressions, clicks and events.
     Imports,
     /// Any order of arrival in which each step follows the one that it needs.
@@ -96,6 +98,7 @@ pub const FEATURES: &[Feature] = &[
     Merges,
     Holdout,
     HeldOutGuests,
+    HeldOutClicks,
     Imports,
     Shuffles,
     FullRefunds,
@@ -349,6 +352,13 @@ impl Generator<'_> {
             }
         }
 
+        // A click that comes before the decision shows a contact, and so is no case of a holdout.
+        if arm == Arm::Control && self.draws(HeldOutClicks) {
+            let clicker = *self.choices.pick(&[CEM, GUEST]);
+            self.report(clicker, Some(proposition), Fact::Outcome { action: Action::Click, offer, decision: None });
+            self.send(CEM, Route::Api, None, Fact::Merge { from: GUEST });
+        }
+
         if self.choices.below(4) > 0 {
             self.purchase(customer, offer, proposition);
         }
@@ -379,8 +389,7 @@ impl Generator<'_> {
         } else if self.rarely_draws(UnclaimedOrders) {
             self.report(customer, None, claiming(None))
         } else if self.rarely_draws(UnnamedDecisions) {
-            // Such an order would imply an impression, and an offer that was shown no longer counts as withheld.
-            self.report(customer, needs.filter(|_| customer == CEM), without_decision)
+            self.report(customer, None, without_decision)
         } else {
             self.report(customer, needs, claiming(Some(Claim::Named(offer, Some(proposition)))))
         };
@@ -396,7 +405,7 @@ impl Generator<'_> {
         if customer == CEM && self.draws(HeldOutGuests) {
             let order = self.key();
             let report =
-                self.report(GUEST, needs, Fact::Order { order, amount, claim: Some(Claim::Named(offer, None)) });
+                self.report(GUEST, None, Fact::Order { order, amount, claim: Some(Claim::Named(offer, None)) });
             self.refund(GUEST, offer, order, report);
             self.send(CEM, Route::Api, None, Fact::Merge { from: GUEST });
         }
@@ -410,12 +419,7 @@ impl Generator<'_> {
         if self.rarely_draws(PageTracking) {
             let amount = self.amount(50);
             let order = if self.choices.flag() { order } else { self.key() };
-            self.send(
-                customer,
-                Route::PageTracking,
-                needs.filter(|_| customer == CEM),
-                Fact::Order { order, amount, claim: None },
-            );
+            self.send(customer, Route::PageTracking, None, Fact::Order { order, amount, claim: None });
         }
         if customer == ANN && self.draws(ImportedOrders) {
             self.send(ANN, Route::History, None, without_decision);

@@ -74,8 +74,8 @@ async fn experiments_and_csv_note_mixed_currencies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_order_is_withheld_whether_it_comes_before_or_after_a_merge() {
-    for is_merged_first in [true, false] {
+async fn a_conversion_is_withheld_whether_it_comes_before_or_after_a_merge() {
+    for (is_merged_first, order) in [(true, Some("1")), (false, Some("1")), (true, None), (false, None)] {
         let shop = Shop::with_cap(json!({"scope": "profile", "limit": 9, "countOn": "conversion"})).await;
         let used = async || shop.get("profiles/ann/export").await["caps"][0]["used"].as_u64().unwrap_or(0);
         shop.report("respond", json!({"customerId": "viewer", "offerId": "A", "outcome": "impression"})).await;
@@ -86,16 +86,20 @@ async fn an_order_is_withheld_whether_it_comes_before_or_after_a_merge() {
         if is_merged_first {
             merge(&shop, "lead").await;
         }
-        shop.report("respond", with(outcome("1", 80), json!({"customerId": "lead"}))).await;
+        let mut conversion = with(outcome("1", 80), json!({"customerId": "lead"}));
+        conversion.as_object_mut().unwrap().retain(|name, _| name != "orderId" || order.is_some());
+        shop.report("respond", conversion).await;
         merge(&shop, "lead").await;
-        assert_eq!(sums(&shop).await, [1, 0, 0], "{is_merged_first}");
+        assert_eq!(sums(&shop).await, [1, 0, 0], "{is_merged_first}, {order:?}");
         assert_eq!(used().await, 0);
 
         // A third id had seen the offer before the order.
         merge(&shop, "viewer").await;
-        assert_eq!(sums(&shop).await, [1, 1, 80], "{is_merged_first}");
+        assert_eq!(sums(&shop).await, [1, 1, 80], "{is_merged_first}, {order:?}");
         assert_eq!(used().await, 1);
-        assert_eq!(shop.get("experiments/test/results").await["arms"]["control"]["revenue"], 80);
+        if order.is_some() {
+            assert_eq!(shop.get("experiments/test/results").await["arms"]["control"]["revenue"], 80);
+        }
     }
 }
 

@@ -64,7 +64,7 @@ impl<L: StateReader> Draft<'_, L> {
         history.pass_on(&mut freed);
         for ((change, own), units) in changes.iter().zip(&mut records).zip(freed) {
             for unit in units {
-                let returned = self.return_unit(history, &unit);
+                let returned = self.return_unit(history, unit.cap, unit.account, unit.at);
                 add_spend(own, &change.after, (unit.offer, unit.source), Micros(-returned.0), self.day);
             }
             own.iter_mut().for_each(|record| record.order = Some(change.after.id.as_str().into()));
@@ -131,14 +131,20 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Returns a unit to its cap. Returns the money that a budget got back.
-    fn return_unit(&mut self, history: &mut InteractionHistory, unit: &Unit) -> Micros {
-        match unit.account {
+    pub(super) fn return_unit(
+        &mut self,
+        history: &mut InteractionHistory,
+        cap: CapKey,
+        account: TakeAccount,
+        at: Timestamp,
+    ) -> Micros {
+        match account {
             TakeAccount::Profile { .. } => {
-                history.uncount_use(unit.cap, unit.at);
+                history.uncount_use(cap, at);
                 Micros(0)
             }
             TakeAccount::Global { account, amount } => {
-                let amount = self.refund_units(account, amount, unit.at);
+                let amount = self.refund_units(account, amount, at);
                 TakeAccount::Global { account, amount }.spend()
             }
         }

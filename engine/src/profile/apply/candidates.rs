@@ -305,12 +305,17 @@ impl Profile {
 
         let facts = self.offer_facts();
         let is_earlier = |seen: &Exposure| seen.offer == offer && seen.at() <= at;
-        let is_current = |known: &PropositionFact| since < known.shown.at() || known.is_pending(at);
-        let is_proposed = facts.propositions().iter().any(|known| is_earlier(&known.shown) && is_current(known));
+        let is_current = |known: &PropositionFact, at| since < known.shown.at() || known.is_pending(at);
+        let is_proposed = facts.propositions().iter().any(|known| is_earlier(&known.shown) && is_current(known, at));
 
-        // An order under another id has implied an impression only because that id did not know of the holdout.
-        let orders = facts.outcomes_of(offer).filter(|known| known.order.is_some() && !known.is_named);
-        let implied = orders.filter(|known| since <= known.shown.at()).filter_map(OutcomeFact::booked);
+        // An outcome under another id has implied an impression only because that id did not know of the holdout.
+        // An order from before the holdout shows no contact either, unless it has joined a proposition.
+        let is_guess = |known: &&OutcomeFact| match known.proposition().and_then(|id| facts.proposition(offer, id)) {
+            Some(joined) => since <= known.shown.at() && !is_current(joined, known.shown.at()),
+            None => since <= known.shown.at() || known.order.is_some(),
+        };
+        let unnamed = facts.outcomes_of(offer).filter(|known| !known.is_named);
+        let implied = unnamed.filter(is_guess).filter_map(OutcomeFact::booked);
         let guessed = implied.filter(|booked| booked.is_in_profile && booked.at <= at).count();
         !is_proposed && self.exposures.iter().filter(|seen| is_earlier(seen)).count() <= guessed
     }
@@ -318,13 +323,16 @@ impl Profile {
     /// Returns true if a server makes the claim, and an imported impression of its offer came by time `at`.
     fn has_imported_support(&self, candidate: &Candidate, at: Timestamp) -> bool {
         let Claim { shown, origin, .. } = candidate.claim;
-        origin.source == Trust::Key
-            && self.exposures.iter().any(|seen| seen.offer == shown.offer && seen.is_imported() && seen.at() <= at)
+        origin.source == Trust::Key && self.has_imported_impression(shown.offer, at)
+    }
+
+    pub(super) fn has_imported_impression(&self, offer: OfferKey, at: Timestamp) -> bool {
+        self.exposures.iter().any(|seen| seen.offer == offer && seen.is_imported() && seen.at() <= at)
     }
 
     /// Returns true if live facts show a contact with the offer before the `outcome`. A page's own view proves nothing, so its
     /// claim needs a proposition.
-    fn knows(&self, outcome: OutcomeFact, trust: Trust) -> bool {
+    pub(super) fn knows(&self, outcome: OutcomeFact, trust: Trust) -> bool {
         let offer = outcome.shown.offer;
         let at = outcome.shown.at();
         let facts = self.offer_facts();

@@ -1,21 +1,23 @@
-//! Keeps links and implied impressions equal to the attribution of the facts (docs/adr/0079).
+//! Keeps links, implied impressions and withheld outcomes equal to the attribution of the facts (docs/adr/0079).
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use crate::catalog::outcomes::IMPRESSION;
+use crate::catalog::outcomes::{CLICK, CONVERSION, IMPRESSION};
 use crate::keys::{CapKey, Micros, OfferKey, OutcomeKey};
 use crate::profile::apply::Responded;
 use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::{Charge, Draft};
-use crate::profile::command::{CapTake, CountEvent, TakeAccount};
+use crate::profile::apply::respond::Taken;
+use crate::profile::command::trust::Trust;
+use crate::profile::command::{CapTake, CountEvent, Holdouts, TakeAccount};
 use crate::profile::ledger::attribution::{Link, attribute};
 use crate::profile::ledger::offer_facts::{Booked, Implied, OutcomeFact, PropositionId};
-use crate::profile::records::{Dimensions, LoggedOutcome, OutcomeKind, RecordBody};
+use crate::profile::records::{Dimensions, LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::Feed;
-use crate::profile::state::{Exposure, Profile, Reservation};
+use crate::profile::state::{Exposure, InteractionHistory, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::time::Timestamp;
 
@@ -339,6 +341,135 @@ impl<L: StateReader> Draft<'_, L> {
         let current = self.reader().current_account(account.tenant, unit.cap, self.now());
         let account = current.map_or(account, |(current, _)| current);
         CapTake { account: TakeAccount::Global { account, amount }, ..unit }
+    }
+}
+
+impl<L: StateReader> Draft<'_, L> {
+    /// Withdraws the outcomes that the facts of both profiles show as withheld, and counts those whose offer the customer
+    /// had met. Metrics and experiments count an outcome without an order either way.
+    /// O(outcomes · facts) in a profile with a holdout.
+    pub(super) fn review_outcomes(&mut self, id: &ProfileId, profile: &mut Profile) {
+        let is_wrong = |profile: &Profile| profile.offer_facts().outcomes().iter().position(|of| profile.withholds(of));
+        while let Some(index) = is_wrong(profile) {
+            self.withhold_outcome(id, profile, index);
+        }
+
+        let (met, still_withheld): (Vec<_>, Vec<_>) =
+            profile.offer_facts().withheld().iter().cloned().partition(|outcome| profile.had_met(outcome));
+        profile.interactions.get_or_insert_default().offers.change_withheld(|list| *list = still_withheld);
+        for outcome in met {
+            self.count_withheld(id, profile, outcome);
+        }
+    }
+
+    fn withhold_outcome(&mut self, id: &ProfileId, profile: &mut Profile, index: usize) {
+        let mut outcome = self.remove_outcome(id, profile, index);
+        let history = profile.interactions.get_or_insert_default();
+
+        if let Some(booked) = outcome.review().and_then(|review| review.booked.as_ref()) {
+            let returned =
+                booked.units.iter().map(|(cap, account)| self.return_unit(history, *cap, *account, booked.at));
+            let spend = Micros(returned.fold(0, |sum: i64, money| sum.saturating_sub(money.0)));
+            if booked.uncounted.is_none() {
+                self.log_withdrawal(id, &outcome, spend);
+            }
+        }
+
+        history.mark_outcome(&outcome, true, false);
+        outcome.book_itself(None);
+        outcome.link(None);
+        history.offers.change_withheld(|list| list.push(outcome));
+    }
+
+    fn log_withdrawal(&mut self, id: &ProfileId, outcome: &OutcomeFact, spend: Micros) {
+        let kind = match outcome.outcome {
+            CLICK => OutcomeKind::WithdrawnClick,
+            CONVERSION => OutcomeKind::WithdrawnConversion,
+            _ => OutcomeKind::Correction,
+        };
+        let Some(counted) = self.record_of(outcome) else { return };
+
+        let withdrawal =
+            LoggedOutcome { kind, revenue: Micros(counted.revenue.0.saturating_neg()), spend, ..counted.clone() };
+        let withheld =
+            LoggedOutcome { proposition: None, uncounted: Some(Uncounted::Holdout), revenue: Micros(0), ..counted };
+        self.log_outcomes(id, vec![withdrawal, withheld], Responded::default());
+    }
+
+    fn count_withheld(&mut self, id: &ProfileId, profile: &mut Profile, mut outcome: OutcomeFact) {
+        let Some(review) = outcome.review().cloned() else { return };
+        if let Some(proposition) = profile.offer_facts().proposition_for(outcome.clone()) {
+            let mut shown = Dimensions::from(outcome.shown);
+            shown.inherit(proposition.shown.into());
+            outcome.shown = shown.at(outcome.shown.at());
+        }
+
+        let mut answer = Responded::default();
+        let joined = self.add_outcome(id, profile, outcome.clone(), &mut answer);
+        outcome.link(joined.proposition);
+        self.return_spare(joined.spare);
+
+        let caps: Vec<_> = review.caps.iter().map(|unit| self.in_current_period(*unit)).collect();
+        let subject = (outcome.shown.offer, joined.proposition, CountEvent::Outcome(outcome.outcome));
+        let (charge, units) = self.use_cap_units(profile, &caps, subject, &mut Vec::new(), &mut answer);
+        profile.book_new_outcome(self.now(), units, charge);
+
+        let history = profile.interactions.get_or_insert_default();
+        history.mark_outcome(&outcome, false, answer.over_cap);
+        if review.is_positive {
+            history.note_positive(outcome.shown.offer, outcome.shown.at());
+        }
+
+        let record = self.record_of(&outcome).map(|record| charge.on(record));
+        self.log_outcomes(id, Vec::from_iter(record), answer);
+    }
+
+    /// Returns the record that counts the outcome today.
+    fn record_of(&self, outcome: &OutcomeFact) -> Option<LoggedOutcome> {
+        let implied = outcome.implied.as_ref()?;
+        let kind = OutcomeKind::Reported(outcome.outcome);
+        let record = LoggedOutcome::new(implied.origin, kind, outcome.shown.into(), outcome.proposition());
+        Some(LoggedOutcome { day: self.day, revenue: implied.revenue, ..record })
+    }
+}
+
+impl Profile {
+    /// Notes the cost of the outcome that was just added, which is the only one that lacks it.
+    pub(super) fn book_new_outcome(&mut self, at: Timestamp, units: Taken, charge: Charge) {
+        let booked = Booked { at, units, uncounted: charge.uncounted(), is_in_profile: true };
+        let is_new = |outcome: &&mut OutcomeFact| outcome.review().is_some_and(|review| review.booked.is_none());
+        self.interactions.get_or_insert_default().offers.change_outcomes(|list| {
+            if let Some(outcome) = list.iter_mut().rfind(is_new) {
+                outcome.book_itself(Some(booked));
+            }
+        });
+    }
+
+    /// Returns true if a holdout had withheld the offer of an outcome that a merge may review.
+    fn withholds(&self, outcome: &OutcomeFact) -> bool {
+        outcome.review().is_some_and(|review| {
+            self.was_withheld(outcome.shown.offer, review.holdouts == Holdouts::All, outcome.shown.at())
+        })
+    }
+
+    /// Returns true if the facts show a contact with the offer before a withheld outcome.
+    fn had_met(&self, outcome: &OutcomeFact) -> bool {
+        let Some(source) = outcome.implied.as_ref().map(|implied| implied.origin.source) else { return false };
+        let is_imported =
+            || source == Trust::Key && self.has_imported_impression(outcome.shown.offer, outcome.shown.at());
+        !self.withholds(outcome) && (self.knows(outcome.clone(), source) || is_imported())
+    }
+}
+
+impl InteractionHistory {
+    /// Changes the flags of the outcome's entry in the history.
+    fn mark_outcome(&mut self, outcome: &OutcomeFact, withheld: bool, over_cap: bool) {
+        let identity = (outcome.shown.at(), outcome.shown.offer, outcome.outcome);
+        let mut alike = self.outcomes.iter_mut().filter(|known| (known.at, known.offer, known.outcome) == identity);
+        if let Some(record) = alike.find(|known| !known.has_order && !known.repeat && known.withheld != withheld) {
+            record.withheld = withheld;
+            record.over_cap = over_cap;
+        }
     }
 }
 

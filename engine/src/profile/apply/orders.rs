@@ -357,6 +357,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         history.offers.date_orders(|hash| versions.get(&hash)?.iter().filter_map(|order| order.received_at).min());
         self.relink_all(id, profile);
+        self.review_outcomes(id, profile);
 
         let mut changes = Vec::new();
         for before in versions.into_values() {

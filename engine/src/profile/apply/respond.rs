@@ -15,7 +15,7 @@ use crate::profile::apply::linking::{Joined, Spare};
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
-use crate::profile::ledger::offer_facts::{Evidence, Implied, OutcomeFact, PropositionFact, PropositionId};
+use crate::profile::ledger::offer_facts::{Evidence, Implied, OutcomeFact, PropositionFact, PropositionId, Review};
 use crate::profile::records::{Dimensions, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::{Feed, Trigger};
 use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile, Reservation};
@@ -93,6 +93,9 @@ impl<L: StateReader> Draft<'_, L> {
             logged.proposition = joined.proposition;
             answer.repeat = joined.was_implied;
             charge = self.count(profile, respond, joined, &mut answer);
+        } else if !repeat && respond.holdouts.is_some() {
+            let fact = respond.implying_fact(self.origin(), now);
+            profile.interactions.get_or_insert_default().offers.change_withheld(|list| list.push(fact));
         }
 
         if respond.withheld || answer.repeat {
@@ -171,12 +174,9 @@ impl<L: StateReader> Draft<'_, L> {
         let reservations = self.needs_proof(respond).then(|| history.reservations.to_vec());
 
         // An impression that names its proposition keeps it, so later outcomes of that proposition never imply one.
-        let mut fact = respond.fact(self.trust, at);
-        if respond.outcome != IMPRESSION && !named_outcomes(profile, respond).any(|known| known.outcome == IMPRESSION) {
-            let mut implied = Implied::new(self.origin(), &respond.counts, &respond.metrics.feeds);
-            Arc::make_mut(&mut implied).revenue = respond.revenue();
-            fact.implied = Some(implied);
-        }
+        let is_shown =
+            respond.outcome == IMPRESSION || named_outcomes(profile, respond).any(|known| known.outcome == IMPRESSION);
+        let fact = if is_shown { respond.fact(self.trust, at) } else { respond.implying_fact(self.origin(), at) };
 
         let joined = self.add_outcome(id, profile, fact, answer);
         if let Some(reservations) = reservations {
@@ -258,7 +258,11 @@ impl<L: StateReader> Draft<'_, L> {
         let mut charge = Charge::default();
         if respond.outcome != IMPRESSION {
             let subject = (respond.offer, joined.proposition, CountEvent::Outcome(respond.outcome));
-            charge = self.use_cap_units(profile, &respond.counts, subject, &mut Vec::new(), answer).0;
+            let units;
+            (charge, units) = self.use_cap_units(profile, &respond.counts, subject, &mut Vec::new(), answer);
+            if respond.holdouts.is_some() {
+                profile.book_new_outcome(now, units, charge);
+            }
             profile.update_metrics(&respond.metrics, Trigger::Itself, now);
         } else if !joined.was_implied {
             let shown = joined.newly_shown.or(joined.proposition);
@@ -391,7 +395,7 @@ impl Implied {
     pub(super) fn new(origin: Origin, caps: &[CapTake], feeds: &[Feed]) -> Arc<Self> {
         let caps = caps.iter().filter(|unit| unit.count_on == CountEvent::Impression).copied().collect();
         let feeds = feeds.iter().filter(|feed| feed.trigger != Trigger::Itself).cloned().collect();
-        Arc::new(Implied { origin, revenue: Micros(0), caps, feeds, booked: None })
+        Arc::new(Implied { origin, revenue: Micros(0), caps, feeds, booked: None, review: None })
     }
 }
 
@@ -434,6 +438,22 @@ impl Respond {
         let mut fact = OutcomeFact::new(self.dimensions().at(at), self.outcome, self.proposition, until);
         fact.order = self.order.as_ref().and_then(|order| NonZeroU64::new(order.hash));
         fact.bind(trust, self.order.is_some());
+        fact
+    }
+
+    /// Returns the outcome as a fact at time `at`, with the impression that it can imply.
+    fn implying_fact(&self, origin: Origin, at: Timestamp) -> OutcomeFact {
+        let review = self.holdouts.map(|holdouts| {
+            let caps = self.counts.iter().filter(|unit| unit.count_on != CountEvent::Impression).copied().collect();
+            Box::new(Review { holdouts, is_positive: self.sentiment == Sentiment::Positive, caps, booked: None })
+        });
+
+        let mut implied = Implied::new(origin, &self.counts, &self.metrics.feeds);
+        Arc::make_mut(&mut implied).revenue = self.revenue();
+        Arc::make_mut(&mut implied).review = review;
+
+        let mut fact = self.fact(origin.source, at);
+        fact.implied = Some(implied);
         fact
     }
 

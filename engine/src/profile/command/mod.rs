@@ -531,8 +531,19 @@ pub struct Respond {
     pub opt_out: Option<OptOut>,
     /// True if the offer was withheld from a held-out customer. The outcome is recorded, but implies no impression.
     pub withheld: bool,
+    /// The holdouts by which a merge decides `withheld` again; `None` for an order, and if the sender has left no doubt.
+    pub holdouts: Option<Holdouts>,
     /// The changes to behavioral metrics, for the outcome and for the impression that it may imply.
     pub metrics: MetricUpdates,
+}
+
+/// The holdouts that can withhold an outcome's offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Holdouts {
+    /// Only those that leave a ghost.
+    OfFlows,
+    /// Also the global holdout.
+    All,
 }
 
 /// A customer event that is not the outcome of a proposition. Only behavioral metrics and orders record it.

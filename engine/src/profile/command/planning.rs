@@ -13,7 +13,7 @@ use crate::model::settings::currency::{Amount, Currency};
 use crate::primitives::counting::cap_window;
 use crate::profile::command::measuring::feeds_of_conversion;
 use crate::profile::command::trust::Trust;
-use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, Respond, TakeAccount};
+use crate::profile::command::{CapTake, CountEvent, DecisionId, Holdouts, Idempotency, Respond, TakeAccount};
 use crate::profile::ledger::facts::{Basis, Candidate, Fact, Message, Order, OrderFacts, OrderReport};
 use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::records::Dimensions;
@@ -97,6 +97,10 @@ pub fn plan_respond(
     let mut order = report.map(|report| Order::plan(catalog, report, reported, at.now));
     order.iter_mut().for_each(|order| order.names_ghost = request.withheld);
 
+    let is_certain = request.withheld || request.proposition.is_some() || request.outcome == IMPRESSION;
+    let holdouts = (!is_certain && order.is_none() && request.opt_out.is_none())
+        .then(|| if is_under_global_holdout(catalog, request.offer) { Holdouts::All } else { Holdouts::OfFlows });
+
     if let Some(profile) = profile {
         let known = order.as_ref().and_then(|order| profile.order(order.hash)).unwrap_or_default();
         let arrived_at = known.received_at.unwrap_or(at.now);
@@ -161,6 +165,7 @@ pub fn plan_respond(
         counts,
         opt_out: request.opt_out,
         withheld: request.withheld,
+        holdouts,
         metrics: MetricUpdates::default(),
     }
 }

@@ -17,7 +17,7 @@ use crate::keys::{CapKey, ChannelKey, Micros, OfferKey, OutcomeKey};
 use crate::limits::UNJOINED_PROPOSITIONS_PER_PROFILE;
 use crate::model::settings::currency::PackedCurrency;
 use crate::profile::command::trust::Trust;
-use crate::profile::command::{CapTake, DecisionId, TakeAccount};
+use crate::profile::command::{CapTake, DecisionId, Holdouts, TakeAccount};
 use crate::profile::records::{Origin, Uncounted};
 use crate::profile::state::Exposure;
 use crate::profile::state::metrics::Feed;
@@ -95,9 +95,22 @@ pub(crate) struct Implied {
     pub(crate) feeds: Vec<Feed>,
     /// Present while the impression counts.
     pub(crate) booked: Option<Booked>,
+    /// Present if a merge decides again whether a holdout withheld the outcome's offer.
+    pub(crate) review: Option<Box<Review>>,
 }
 
-/// The time and the cap units of a counted implied impression, which its withdrawal gives back.
+/// The plan and the cost of an outcome that names no order and no decision, from which a merge counts or withdraws it.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct Review {
+    pub(crate) holdouts: Holdouts,
+    pub(crate) is_positive: bool,
+    /// The caps that count the outcome itself.
+    pub(crate) caps: Vec<CapTake>,
+    /// `None` while the outcome is withheld.
+    pub(crate) booked: Option<Booked>,
+}
+
+/// The time and the cap units of a counted outcome or implied impression, which its withdrawal gives back.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Booked {
     pub(crate) at: Timestamp,
@@ -112,6 +125,8 @@ pub(crate) struct Booked {
 pub struct OfferFacts {
     propositions: Vec<PropositionFact>,
     outcomes: SharedOutcomes,
+    /// The withheld outcomes that count if a merge shows that the customer had met their offer.
+    withheld: SharedOutcomes,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -194,6 +209,17 @@ impl OutcomeFact {
         self.implied.as_ref()?.booked.as_ref()
     }
 
+    pub(crate) fn review(&self) -> Option<&Review> {
+        self.implied.as_ref()?.review.as_deref()
+    }
+
+    /// Notes the cost of an outcome that a merge can withdraw.
+    pub(crate) fn book_itself(&mut self, booked: Option<Booked>) {
+        if let Some(review) = self.implied.as_mut().and_then(|implied| Arc::make_mut(implied).review.as_mut()) {
+            review.booked = booked;
+        }
+    }
+
     /// Returns true if the outcome is an impression, or implies one.
     pub fn shows_offer(&self) -> bool {
         self.outcome == IMPRESSION || self.booked().is_some()
@@ -213,12 +239,17 @@ impl OutcomeFact {
                 + groups.sum::<usize>()
                 + units
         });
-        size_of::<OutcomeFact>() + beyond
+        let review = self.review().map_or(0, |review| {
+            let units = review.booked.as_ref().map_or(0, |booked| size_of_val(booked.units.as_slice()));
+            size_of::<Review>() + size_of_val(review.caps.as_slice()) + units
+        });
+        size_of::<OutcomeFact>() + beyond + review
     }
 }
 
 impl OfferFacts {
-    pub(crate) const EMPTY: OfferFacts = OfferFacts { propositions: Vec::new(), outcomes: SharedOutcomes(None) };
+    pub(crate) const EMPTY: OfferFacts =
+        OfferFacts { propositions: Vec::new(), outcomes: SharedOutcomes(None), withheld: SharedOutcomes(None) };
 
     /// Returns the propositions, oldest first.
     pub fn propositions(&self) -> &[PropositionFact] {
@@ -227,7 +258,17 @@ impl OfferFacts {
 
     /// Returns the outcomes, oldest first.
     pub fn outcomes(&self) -> &[OutcomeFact] {
-        self.outcomes.0.as_ref().map_or(&[], |outcomes| &outcomes.list)
+        self.outcomes.list()
+    }
+
+    /// Returns the withheld outcomes that a merge can count.
+    pub(crate) fn withheld(&self) -> &[OutcomeFact] {
+        self.withheld.list()
+    }
+
+    /// Changes the withheld outcomes. O(withheld outcomes).
+    pub(crate) fn change_withheld(&mut self, change: impl FnOnce(&mut Vec<OutcomeFact>)) {
+        self.withheld.change(change);
     }
 
     /// Returns true if the profile has a proposition of this decision. O(propositions).
@@ -303,10 +344,7 @@ impl OfferFacts {
 
     /// Changes the outcomes, which `change` must leave oldest first. O(outcomes).
     pub(crate) fn change_outcomes(&mut self, change: impl FnOnce(&mut Vec<OutcomeFact>)) {
-        let shared = self.outcomes.0.take();
-        let mut list = shared.map(|outcomes| Arc::unwrap_or_clone(outcomes).list).unwrap_or_default();
-        change(&mut list);
-        self.outcomes = SharedOutcomes::new(list);
+        self.outcomes.change(change);
     }
 
     /// Marks the offer's propositions for which `is_joined` returns true.
@@ -330,6 +368,7 @@ impl OfferFacts {
             list.sort_dyn_by_key(OutcomeFact::moment);
         });
 
+        self.change_withheld(|list| list.extend_from_slice(other.withheld()));
         self.propositions.extend(other.propositions);
         self.propositions.sort_dyn_by_key(PropositionFact::moment);
     }
@@ -348,7 +387,7 @@ impl OfferFacts {
 
     /// Returns the time at which the next fact expires. O(propositions).
     pub(crate) fn due(&self) -> Option<Timestamp> {
-        let of_outcomes = self.outcomes.0.as_ref().map(|outcomes| outcomes.due);
+        let of_outcomes = self.outcomes.0.iter().chain(&self.withheld.0).map(|outcomes| outcomes.due);
         self.propositions.iter().map(|proposition| proposition.until).chain(of_outcomes).min()
     }
 
@@ -360,6 +399,7 @@ impl OfferFacts {
 
         self.drop_propositions(|proposition| proposition.until <= now);
         self.change_outcomes(|list| list.retain(|outcome| outcome.rank > 0 || now < outcome.until));
+        self.change_withheld(|list| list.retain(|outcome| now < outcome.until));
         true
     }
 
@@ -396,7 +436,7 @@ impl OfferFacts {
     }
 
     fn outcome_bytes(&self) -> usize {
-        self.outcomes.0.as_ref().map_or(0, |outcomes| outcomes.bytes)
+        self.outcomes.0.iter().chain(&self.withheld.0).map(|outcomes| outcomes.bytes).sum()
     }
 
     /// Returns the size of the facts in memory, in bytes. O(1).
@@ -410,6 +450,16 @@ impl OfferFacts {
 }
 
 impl SharedOutcomes {
+    fn list(&self) -> &[OutcomeFact] {
+        self.0.as_ref().map_or(&[], |outcomes| &outcomes.list)
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut Vec<OutcomeFact>)) {
+        let mut list = self.0.take().map(|outcomes| Arc::unwrap_or_clone(outcomes).list).unwrap_or_default();
+        change(&mut list);
+        *self = SharedOutcomes::new(list);
+    }
+
     fn new(mut list: Vec<OutcomeFact>) -> Self {
         if list.is_empty() {
             return SharedOutcomes(None);
@@ -427,7 +477,7 @@ impl SharedOutcomes {
 
 impl Encode for SharedOutcomes {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        self.0.as_ref().map_or(&[][..], |outcomes| &outcomes.list).encode(encoder)
+        self.list().encode(encoder)
     }
 }
 

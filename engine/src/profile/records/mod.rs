@@ -351,6 +351,8 @@ pub enum OutcomeKind {
     Unlinked(OutcomeKey),
     /// The value of a page's outcome was ignored. The outcome itself has a record of its own.
     IgnoredValue,
+    /// A click no longer counts, because a merge has shown that a holdout withheld its offer.
+    WithdrawnClick,
 }
 
 choice! {
@@ -447,6 +449,7 @@ impl LogRecord {
                 (None, OutcomeKind::RedemptionRefund) => sums.redemptions = -1,
                 (None, OutcomeKind::Refund) => sums.refunds = 1,
                 (None, OutcomeKind::WithdrawnConversion) => sums.conversions = -1,
+                (None, OutcomeKind::WithdrawnClick) => sums.clicks = -1,
                 (None, OutcomeKind::WithdrawnRefund) => sums.refunds = -1,
                 (None, OutcomeKind::WithdrawnImpression) => sums.impressions = -1,
                 (None, OutcomeKind::Linked(_) | OutcomeKind::Unlinked(_)) => return,

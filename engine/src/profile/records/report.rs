@@ -39,7 +39,7 @@ pub struct ReportSums {
     /// The number of counted impressions.
     pub impressions: i64,
     /// The number of counted clicks.
-    pub clicks: u64,
+    pub clicks: i64,
     /// The number of counted conversions.
     pub conversions: i64,
     /// The number of redemptions of promotion codes, net of refunds.

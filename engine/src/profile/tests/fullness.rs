@@ -148,6 +148,7 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         counts: Vec::new(),
         opt_out: None,
         withheld: false,
+        holdouts: None,
         order: None,
         metrics: Default::default(),
     }

@@ -207,6 +207,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         counts: vec![global, own],
         opt_out: Some(OptOut::Category(CategoryKey(5))),
         withheld: false,
+        holdouts: None,
         order: None,
         metrics: Default::default(),
     };

@@ -204,6 +204,7 @@ impl Fixture {
             counts: vec![unit(sold.global, self.now)],
             opt_out: None,
             withheld: false,
+            holdouts: None,
             order: None,
             metrics: Default::default(),
         };

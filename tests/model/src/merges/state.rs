@@ -102,6 +102,7 @@ pub(crate) fn impression_of(ProfileId { tenant, customer }: ProfileId, key: u64)
         counts: Vec::new(),
         opt_out: None,
         withheld: false,
+        holdouts: None,
         order: None,
         metrics: Default::default(),
     }))

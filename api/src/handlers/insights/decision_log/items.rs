@@ -621,6 +621,7 @@ impl<'a> Renderer<'a> {
                 OutcomeKind::Refund | OutcomeKind::RedemptionRefund => Some("refund"),
                 OutcomeKind::Correction => Some("correction"),
                 OutcomeKind::WithdrawnConversion => Some("conversion_withdrawn"),
+                OutcomeKind::WithdrawnClick => Some("click_withdrawn"),
                 OutcomeKind::WithdrawnRefund => Some("refund_withdrawn"),
                 OutcomeKind::WithdrawnImpression => Some("impression_withdrawn"),
                 OutcomeKind::Linked(_) => Some("linked"),

@@ -150,6 +150,7 @@ fn responding(
         counts: units(now, false, 1_000),
         opt_out: None,
         withheld: false,
+        holdouts: None,
         order: None,
         metrics: Default::default(),
     }

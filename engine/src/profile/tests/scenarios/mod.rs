@@ -126,6 +126,7 @@ impl Fixture {
             counts,
             opt_out: None,
             withheld: false,
+            holdouts: None,
             order: None,
             metrics: Default::default(),
         }
