@@ -101,6 +101,20 @@ impl ShardLeader {
             self.report_changes();
             return Ok(Step::Wait(CallStage::AwaitsUnits(until)));
         }
+
+        // Nobody has said that the cap is used up. A page may not retry, so only its orders get the error.
+        let can_wait = match event {
+            CustomerEvent::Outcome(request) => {
+                request.opt_out.is_none() && (call.trust == Trust::Key || request.order.is_some())
+            }
+            CustomerEvent::Event(_) => true,
+        };
+        if can_wait && self.escrow_client.may_have(&missed) {
+            return Err(Error::unavailable(
+                "the offer's global cap cannot give out a unit now, so nothing was recorded; retry with the same \
+                 idempotency key, and check that every shard has a quorum if this persists",
+            ));
+        }
         Ok(Step::Record(op, in_force.revision))
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proffer_engine::budget::message::{EscrowMessage, UnitKind};
+use proffer_engine::budget::message::{Edition, EscrowMessage, UnitKind};
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::profile::apply::{Outcome, Refusal};
 use proffer_engine::profile::command::decision::EmptyReason;
@@ -19,7 +19,7 @@ use crate::requests::{Call, CallKey, Degraded};
 use crate::shard::plan::PANICKING_SEED;
 use crate::types::error::Error;
 use crate::types::limits::{
-    CODE_WAIT_MS, ENTRY_BYTES_MAX, OWN_RETRY_MS, PROPOSE_TRIES, TICK_DUE_MAX, WAITERS_SWEEP_MS,
+    CODE_WAIT_MS, ENTRY_BYTES_MAX, OUTCOME_WAIT_MS, OWN_RETRY_MS, PROPOSE_TRIES, TICK_DUE_MAX, WAITERS_SWEEP_MS,
 };
 use crate::types::timing::Timing;
 
@@ -443,6 +443,31 @@ async fn a_decision_waits_twenty_milliseconds_for_units_and_no_time_where_there_
     let third = bench.decide(3, Call::until(soon()));
     bench.run_until_idle();
     assert_eq!(proposes(third), (false, true), "there is nothing to wait for");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outcome_is_over_a_cap_only_if_the_ledger_has_no_unit() {
+    let mut bench = Bench::new(vec![offer("scarce", 90, vec![global_cap(10)])]);
+    let message = bench.grant(bench.offer("scarce"), 0);
+    let notify = |bench: &mut Bench, message| {
+        bench.run_until_idle();
+        bench.send(ShardRequest::Notice(Notice { messages: vec![message], ..Notice::default() }));
+        bench.run_until_idle();
+    };
+
+    // After a change of period, the ledger awaits the past of a shard without a quorum.
+    let first = bench.respond(1, "scarce", 1);
+    notify(&mut bench, EscrowMessage { edition: Edition { may_grant: true, ..message.edition }, ..message });
+    assert!(first.waits());
+    advance(Duration::from_millis(OUTCOME_WAIT_MS)).await;
+    bench.wake();
+    bench.run_until_idle();
+    assert!(matches!(first.result(), Err(Error::Unavailable { .. })));
+
+    let retry = bench.respond(1, "scarce", 1);
+    notify(&mut bench, message);
+    let answer = retry.result().unwrap().into_answer().unwrap();
+    assert!(matches!(answer, ShardAnswer::Recorded(recorded) if recorded.over_cap && !recorded.duplicate));
 }
 
 #[tokio::test(start_paused = true)]
