@@ -248,3 +248,25 @@ async fn a_mention_converts_only_while_an_impression_supports_it() {
     changes(&shop, &deleted(&first)).await;
     assert_eq!(sums().await, [1, 80]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_mention_that_two_ids_share_keeps_the_better_support() {
+    for (importer, viewer) in [("ann", "lead"), ("lead", "ann")] {
+        let shop = shop().await;
+        let seen = line(json!({"customerId": importer, "outcome": "impression", "id": "1"}));
+        changes(&shop, &seen).await;
+        for customer in [importer, viewer] {
+            complete_order(&shop, customer, json!({"total": 80, "products": [{"sku": "A"}]})).await;
+        }
+
+        shop.travel_to("2026-06-01T12:05:00Z");
+        let view =
+            json!({"customerId": viewer, "offerId": "A", "outcome": "impression", "timestamp": "2026-06-01T11:59:00Z"});
+        shop.report("respond", view).await;
+        shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+
+        assert!(changes(&shop, &deleted(&seen)).await);
+        let sums = shop.get("reports").await["items"][0].take();
+        assert_eq!([&sums["conversions"], &sums["revenue"]], [1, 80], "{importer}");
+    }
+}

@@ -14,7 +14,7 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent};
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, OrderFacts, Source};
-use crate::profile::ledger::offer_facts::{Implied, OutcomeFact, PropositionFact};
+use crate::profile::ledger::offer_facts::{Implied, OfferFacts, OutcomeFact, PropositionFact};
 use crate::profile::records::{Origin, Uncounted};
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::{Exposure, Profile};
@@ -259,6 +259,26 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl OrderFacts {
+    /// Ends the provisional state of each mention that `other`, a merged profile's version of the order, counts without
+    /// an import. `facts` must have the outcomes of both profiles, and must not be attributed again yet.
+    pub(super) fn confirm_by(&mut self, other: &OrderFacts, facts: &OfferFacts) {
+        self.provisional.retain(|mention| {
+            let is_same = |claim: &Claim| claim.subject() == mention.claim.subject() && !claim.is_withheld();
+            if other.provisional.iter().any(|known| known.claim.subject() == mention.claim.subject()) {
+                return true;
+            }
+
+            // A redemption hides a mention's basis. But only with a mention can its outcome imply an impression.
+            let implying =
+                facts.outcomes().iter().filter(|of| mention.is_outcome(of, other.hash) && of.implied.is_some());
+            match other.live_claims().filter(is_same).map(|claim| claim.basis).min() {
+                Some(Basis::Named | Basis::Mention) => false,
+                Some(Basis::Redemption(_)) => implying.count() < 2,
+                None => true,
+            }
+        });
+    }
+
     /// Keeps a mention that only imports support, unless the `known` claim that it repeats has better support.
     fn note_provisional(&mut self, profile: &Profile, mention: &Candidate, known: Option<Claim>) {
         let is_repeat = self.provisional.extract_if(.., |of| of.claim.subject() == mention.claim.subject()).count() > 0;

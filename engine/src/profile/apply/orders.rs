@@ -355,6 +355,13 @@ impl<L: StateReader> Draft<'_, L> {
             versions.entry(order.hash).or_default().push(order);
         }
 
+        for versions in versions.values_mut() {
+            if let [own, other] = versions.as_mut_slice() {
+                own.confirm_by(other, &history.offers);
+                other.confirm_by(own, &history.offers);
+            }
+        }
+
         history.offers.date_orders(|hash| versions.get(&hash)?.iter().filter_map(|order| order.received_at).min());
         self.relink_all(id, profile);
         self.review_outcomes(id, profile);

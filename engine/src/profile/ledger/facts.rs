@@ -556,7 +556,8 @@ impl OrderFacts {
 
         self.candidates.iter().for_each(|candidate| union.add_candidate(candidate.clone()));
         self.withheld.iter().for_each(|candidate| union.add_withheld(candidate.clone()));
-        union.provisional.extend(self.provisional.iter().cloned());
+        let is_new = |own: &&Candidate| other.provisional.iter().all(|of| of.claim.subject() != own.claim.subject());
+        union.provisional.extend(self.provisional.iter().filter(is_new).cloned());
         union.received_at = self.received_at.into_iter().chain(other.received_at).min();
         union.until = self.until.max(other.until);
         union.promise = self.promise.clone().or(union.promise);
