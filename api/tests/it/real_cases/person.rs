@@ -1,9 +1,12 @@
 //! The law "Person" of docs/adr/0079: all ids of a person act alike, and only an opt-in lifts an opt-out.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Request;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use proffer_engine::catalog::Role;
 use proffer_engine::limits::MERGES_PER_PROFILE;
 use proffer_fuzz::{Choices, soak};
@@ -11,6 +14,7 @@ use serde_json::{Map, Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{NOTHING, Shop, names};
+use crate::decision_log;
 use crate::node::key_of;
 
 async fn status(shop: &Shop, method: &str, path: &str, body: Value) -> u16 {
@@ -176,6 +180,35 @@ async fn a_decision_under_an_alias_is_repeated_after_a_further_merge() {
 
     merge(&shop, "ann", "bob").await;
     assert_eq!([decide("old").await, decide("lead").await], [before_merge, under_alias]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_covers_the_last_day_of_a_device_link_that_has_expired() {
+    let shop = Shop::open().await;
+    let logged = async || {
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        let (records, _) = decision_log::read(&shop.node, "", "").await;
+        let is_personal = |record: &&Value| record["type"] != "erasure" && !record["customerId"].is_null();
+        records.iter().filter(is_personal).map(|record| record["type"].to_string()).collect::<BTreeSet<_>>()
+    };
+    merge(&shop, "visitor::1", "ann").await;
+
+    shop.travel_to("2026-07-01T11:00:00Z");
+    shop.show(&shop.recommend("visitor::1").await).await;
+    let message = json!({"type": "track", "event": "Order Completed", "anonymousId": "1", "messageId": "1",
+        "properties": {"order_id": "1", "total": "$5"}});
+    let credentials = STANDARD.encode(format!("{}:", key_of(Role::Channel)));
+    let request = Request::post("/v1/batch").header("Authorization", format!("Basic {credentials}"));
+    shop.node.send(request.body(Body::from(json!({"batch": [message]}).to_string())).unwrap()).await;
+
+    shop.travel_to("2026-07-05T12:00:00Z");
+    let kinds = logged().await;
+    assert!(
+        ["proposition", "outcome", "rejection"].iter().all(|kind| kinds.contains(&format!("{kind:?}"))),
+        "{kinds:?}"
+    );
+    assert!(status(&shop, "DELETE", "profiles/ann", Value::Null).await < 300);
+    assert_eq!(logged().await, BTreeSet::new());
 }
 
 /// Reports the conversion of an order, or its refund if `value` is negative.
