@@ -10,7 +10,7 @@ use proffer_engine::profile::command::measuring::{EventRequest, measure_event, m
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{CapTake, CountEvent, Leader, ShardOp, TakeAccount};
+use proffer_engine::profile::command::{CapTake, CountEvent, Leader, MergeStep, ShardOp, TakeAccount};
 use proffer_engine::profile::ledger::facts::{Order, OrderFacts};
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
@@ -119,7 +119,7 @@ impl ShardLeader {
     }
 
     /// Removes what predates the customer's erasure from a write that has times of its own. Moves past records to the
-    /// customer's time zone, and makes room for an imported code.
+    /// customer's time zone, makes room for an imported code, and gives a merge the exchange rates.
     pub(super) fn complete_write(&mut self, op: &mut ShardOp, trust: Trust) {
         let identify = |tenant: &TenantId, customer: &CustomerId| {
             let digest = self.state.share().key.digest(tenant, &customer.0);
@@ -141,6 +141,12 @@ impl ShardLeader {
                 && let Some(profile) = self.overlay.view(&self.state).profile(&id)
             {
                 update.removed.extend(profile.ended_codes(&view.catalog));
+            }
+        } else if let ShardOp::Merge(merge) = op {
+            if let MergeStep::Receive(transfer) = &mut merge.step
+                && let Some(view) = self.context.views.tenant(&merge.tenant)
+            {
+                transfer.rates = view.catalog.settings().all_rates();
             }
         } else if let ShardOp::PatchProfile { tenant, customer, patch } = op
             && let Some(at) = patch.as_of

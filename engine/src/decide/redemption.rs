@@ -214,10 +214,15 @@ impl Situation<'_> {
     /// Returns the outcome that would redeem or refund the offer's code, with one unit of each cap on redemptions.
     fn redemption(&self, catalog: &TenantCatalog, promise: &Promise, step: &CodeStep, at: &Instant) -> Respond {
         let order = match step {
-            CodeStep::Redeem(id) => Some(OrderReport { id: id.clone(), refund: None, is_mention: false }),
-            CodeStep::Refund(id) => {
-                Some(OrderReport { id: id.clone(), refund: Some(RefundId::Given(id.clone())), is_mention: false })
+            CodeStep::Redeem(id) => {
+                Some(OrderReport { id: id.clone(), refund: None, is_mention: false, lacks_currency: false })
             }
+            CodeStep::Refund(id) => Some(OrderReport {
+                id: id.clone(),
+                refund: Some(RefundId::Given(id.clone())),
+                is_mention: false,
+                lacks_currency: false,
+            }),
             CodeStep::Check | CodeStep::Hold | CodeStep::Release => None,
         };
 

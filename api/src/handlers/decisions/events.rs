@@ -102,7 +102,7 @@ pub(crate) async fn read(
         details: ("properties", Some(&properties)),
         is_money: false,
     };
-    let (mut value, order) = reported.read(catalog.settings(), key, &mut faults);
+    let (mut value, mut order) = reported.read(catalog.settings(), key, &mut faults);
     let at = timestamp(body.timestamp.as_deref(), None, ctx.now(), &mut faults);
 
     let customer = CustomerId(body.customer_id.0);
@@ -116,7 +116,10 @@ pub(crate) async fn read(
             Some(Ok(token)) => token.currency,
             Some(Err(problem)) if problem.retryable() => return Err(problem),
             // An order counts even if its promotion is refused.
-            Some(Err(_)) | None => stored_currency(ctx, &customer, offer.or(promotion.offer), ChannelKey::NONE).await?,
+            Some(Err(_)) | None => {
+                order.iter_mut().for_each(|order| order.lacks_currency = true);
+                stored_currency(ctx, &customer, offer.or(promotion.offer), ChannelKey::NONE).await?
+            }
         };
         value = Reported { decision_currency, ..reported }.read(catalog.settings(), key, &mut faults).0;
     }

@@ -8,6 +8,7 @@ use proffer_engine::model::settings::Settings;
 use proffer_engine::model::settings::currency::{Amount, Currency};
 use proffer_engine::profile::command::measuring::micros;
 use proffer_engine::profile::ledger::facts::{Order, OrderReport, RefundId};
+use proffer_engine::time::Timestamp;
 use proffer_engine::value::{Members, Value};
 
 use crate::context::request::RequestContext;
@@ -86,7 +87,7 @@ pub(super) async fn stored_currency(
     channel: ChannelKey,
 ) -> Result<Option<Currency>, Problem> {
     let profile = Box::pin(ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline)).await?.profile;
-    Ok(profile.and_then(|profile| profile.interactions?.currency_for(offer, channel)))
+    Ok(profile.and_then(|profile| profile.interactions?.currency_for(offer, channel, Timestamp::FOREVER)))
 }
 
 /// The amount, currency, order id and refund id in the body of an outcome or event.
@@ -156,7 +157,7 @@ impl Reported<'_> {
         });
         let refund =
             refund_id.map(RefundId::Given).or_else(|| is_refund.then(|| RefundId::Key(idempotency_key.to_owned())));
-        (amount, order_id.map(|id| OrderReport { id, refund, is_mention: false }))
+        (amount, order_id.map(|id| OrderReport { id, refund, is_mention: false, lacks_currency: false }))
     }
 
     fn detail(&self, name: &str) -> Option<&Value> {

@@ -98,7 +98,9 @@ pub(crate) async fn read(ctx: &RequestContext, body: &Respond, key: &str) -> Res
     // A purchase may follow an offer on any channel.
     let channel = if request.order.is_some() { ChannelKey::NONE } else { request.channel };
     let currency = stored_currency(ctx, &request.customer, Some(request.offer), channel).await?;
-    resolve(currency, request.customer)
+    let mut request = resolve(currency, request.customer)?;
+    request.order.iter_mut().for_each(|order| order.lacks_currency = true);
+    Ok(request)
 }
 
 /// The offer, creative, channel and placement that an outcome refers to.

@@ -47,6 +47,40 @@ async fn a_value_takes_the_currency_of_an_unnamed_decision_on_every_route_and_in
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_order_gets_the_same_currency_whether_it_comes_before_or_after_a_merge() {
+    for (percent, arm) in [(0, "treatment"), (100, "control")] {
+        for is_merged_first in [true, false] {
+            let shop = Shop::open().await;
+            hold_out(&shop, percent).await;
+            let spent =
+                json!({"name": "spent", "aggregation": "sum", "outcomes": ["conversion"], "events": ["purchase"]});
+            shop.post("behavioral-metrics", spent).await;
+            shop.put("settings", json!({"reportingCurrency": "EUR", "exchangeRates": {"JPY": 0.005}})).await;
+            let report = async |path, body| shop.report(path, with(body, json!({"customerId": "lead"}))).await;
+            let purchase = |order, value| with(event(order, value), json!({"type": "purchase"}));
+
+            report("events", purchase("before the decision", 1_000)).await;
+            shop.node.clock.advance(Duration::from_secs(1));
+            decide_in_yen(&shop).await;
+            if is_merged_first {
+                merge(&shop, "lead").await;
+            }
+
+            report("respond", outcome("a", 8_000)).await;
+            report("respond", outcome("a", -2_000)).await;
+            report("events", purchase("b", 4_000)).await;
+            report("respond", with(outcome("c", 1), json!({"currency": "EUR"}))).await;
+            merge(&shop, "lead").await;
+
+            let case = format!("{arm}, {is_merged_first}");
+            assert_eq!(shop.get("experiments/test/results").await["arms"][arm]["revenue"], 51, "{case}");
+            assert_eq!(shop.get("profiles/ann").await["metrics"]["spent"], 1_051, "{case}");
+            assert_eq!(sums(&shop).await[2].as_i64().unwrap_or(0), if percent == 0 { 31 } else { 0 }, "{case}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_named_impression_brings_the_currency_of_a_decision_that_was_not_stored() {
     let shop = Shop::open().await;
     shop.put("offers/a", json!({"caps": []})).await;

@@ -212,7 +212,7 @@ pub(crate) fn plan_conversion(
         outcome: CONVERSION,
         sentiment: Sentiment::Positive,
         value: None,
-        order: Some(OrderReport { id: order.id.to_string(), refund: None, is_mention: false }),
+        order: Some(OrderReport { id: order.id.to_string(), refund: None, is_mention: false, lacks_currency: false }),
         client_time: None,
         opt_out: None,
         withheld: false,
@@ -307,6 +307,7 @@ impl Order {
             is_under_global_holdout: offer.is_some_and(|offer| is_under_global_holdout(catalog, offer)),
             offer,
             amount,
+            lacks_currency: report.lacks_currency,
             refund,
             ..Message::default()
         };

@@ -59,10 +59,11 @@ impl OfferFacts {
 impl InteractionHistory {
     /// Returns the currency of a value that names neither a currency nor a decision: that of the proposition that it would
     /// join on `channel`, or else the latest one. So the orders of a control group are converted like all others.
-    pub fn currency_for(&self, offer: Option<OfferKey>, channel: ChannelKey) -> Option<Currency> {
+    /// Only decisions up to time `at` count.
+    pub fn currency_for(&self, offer: Option<OfferKey>, channel: ChannelKey, at: Timestamp) -> Option<Currency> {
         let last = self.offers.propositions().last().map_or(Timestamp(0), |last| last.shown.at());
         let joined = offer.and_then(|offer| {
-            let shown = Dimensions { offer, channel, ..Dimensions::default() }.at(last.plus_ms(1));
+            let shown = Dimensions { offer, channel, ..Dimensions::default() }.at(at.min(last.plus_ms(1)));
             let mut outcome = OutcomeFact::new(shown, CONVERSION, None, last);
             outcome.is_bound = channel != ChannelKey::NONE;
             self.offers.proposition_for(outcome)
@@ -71,8 +72,11 @@ impl InteractionHistory {
             return joined.currency.get();
         }
 
-        let of_experiments = self.experiments.participations().iter().map(|part| part.currency);
-        let of_propositions = self.offers.propositions().iter().rev().map(|known| known.currency.get());
+        let enrolled =
+            self.experiments.participations().iter().filter(|part| part.began().is_none_or(|began| began <= at));
+        let of_experiments = enrolled.map(|part| part.currency);
+        let earlier = self.offers.propositions().iter().rev().filter(|known| known.shown.at() <= at);
+        let of_propositions = earlier.map(|known| known.currency.get());
         of_experiments.chain(of_propositions).flatten().next()
     }
 }

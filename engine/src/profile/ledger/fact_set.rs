@@ -73,6 +73,11 @@ impl FactSet {
         self.packed()[place].unpack()
     }
 
+    /// Returns true if the set has the order with this hash. O(log orders).
+    pub(crate) fn contains(&self, hash: u64) -> bool {
+        self.packed().binary_search_by_key(&hash, |order| order.hash).is_ok()
+    }
+
     /// Returns the facts of each order, by hash. O(facts).
     pub fn iter(&self) -> impl Iterator<Item = OrderFacts> {
         self.packed().iter().filter_map(Packed::unpack)

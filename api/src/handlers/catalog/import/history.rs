@@ -259,7 +259,8 @@ impl<'a> Planner<'a> {
 
         // An outcome or event with an id becomes a fact of its own, so that an export keeps its identity.
         let is_fact = line.id.is_some() && !matches!(kind, EventKind::Outcome("impression"));
-        let own = is_fact.then(|| OrderReport { id: String::new(), refund: None, is_mention: false });
+        let own =
+            is_fact.then(|| OrderReport { id: String::new(), refund: None, is_mention: false, lacks_currency: false });
         let order = order.or(own);
         let id = line.order_id.as_ref().or(line.id.as_ref());
         if self.dry_run && id.is_none() {
@@ -396,5 +397,5 @@ fn order_of(line: &PastLine, faults: &mut Faults) -> Option<OrderReport> {
     if refund.is_some() && !is_negative && (line.value.is_some() || line.exported_by.is_none()) {
         faults.add_at("value", "must be negative in a refund");
     }
-    Some(OrderReport { id, refund, is_mention: false })
+    Some(OrderReport { id, refund, is_mention: false, lacks_currency: false })
 }
