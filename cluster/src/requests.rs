@@ -12,8 +12,8 @@ use bincode::{Decode, Encode};
 use proffer_engine::budget::pacing::Pacer;
 use proffer_engine::decide::analysis::comparisons::Comparison;
 use proffer_engine::keys::{
-    CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut, OutcomeKey, PlacementKey, Revision, SchemaKey,
-    ShardId, TenantId,
+    CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OptOut, OutcomeKey, PlacementKey, Revision,
+    SchemaKey, ShardId, TenantId,
 };
 use proffer_engine::model::settings::currency::{Amount, Currency};
 use proffer_engine::profile::apply;
@@ -459,6 +459,14 @@ pub struct ProfileView {
     pub interactions: Option<Box<InteractionHistory>>,
     /// Time of an anonymous visitor's last recorded visit; `None` for a known customer.
     pub last_visit: Option<Timestamp>,
+}
+
+impl ProfileView {
+    /// Returns the customer's impressions, oldest first, each with the value that it was reported with.
+    pub fn impressions(&self) -> impl Iterator<Item = (&Exposure, Option<Micros>)> {
+        let values = self.interactions.iter().flat_map(|history| history.values_of(&self.exposures));
+        self.exposures.iter().zip(values.chain(std::iter::repeat(None)))
+    }
 }
 
 /// The result of looking for a customer's profile.

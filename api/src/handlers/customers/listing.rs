@@ -115,13 +115,14 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
         Some(ListedRecord { timestamp: iso(at), outcome, offer_id, exported_by, ..ListedRecord::default() })
     };
 
-    let impressions = profile.exposures.iter().filter_map(|seen| {
+    let impressions = profile.impressions().filter_map(|(seen, value)| {
         let record = record(seen.at(), IMPRESSION, seen.offer)?;
         let creative =
             catalog.creatives().get(seen.creative).filter(|row| Some(&*row.body.offer_id.0) == record.offer_id);
         let channel = catalog.channels().id_of(seen.channel);
         let placement_id = catalog.placements().id_of(seen.placement());
-        Some(ListedRecord { creative_id: creative.map(|row| &*row.id), channel, placement_id, ..record })
+        let value = value.map(money);
+        Some(ListedRecord { creative_id: creative.map(|row| &*row.id), channel, placement_id, value, ..record })
     });
 
     let outcomes = profile.interactions.iter().flat_map(|history| &history.outcomes);

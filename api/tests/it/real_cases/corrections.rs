@@ -270,3 +270,34 @@ async fn a_mention_that_two_ids_share_keeps_the_better_support() {
         assert_eq!([&sums["conversions"], &sums["revenue"]], [1, 80], "{importer}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_move_keeps_the_value_of_each_impression() {
+    let old = Shop::open().await;
+    let new = Shop::open().await;
+    let paid = json!({"name": "paid", "aggregation": "sum", "outcomes": ["impression"], "groupBy": ["channel"]});
+    for shop in [&old, &new] {
+        shop.post("behavioral-metrics", paid.clone()).await;
+        shop.creative("banner", "A").await;
+    }
+
+    // The lines have the same time and offer, and only some have a value.
+    let seen = line(json!({"outcome": "impression", "channel": "web"}));
+    let unpaid = with(seen.clone(), json!({"value": null}));
+    let elsewhere = with(unpaid.clone(), json!({"channel": null}));
+    let wrong = with(seen.clone(), json!({"value": 500}));
+    old.import(json!({"history": [elsewhere, wrong, unpaid, seen, deleted(&wrong)]})).await;
+
+    let live = json!({"customerId": "lead", "creativeId": "banner", "outcome": "impression", "conversionValue": 7});
+    old.report("respond", live).await;
+    old.post("profiles/ann/merge", json!({"from": "lead"})).await;
+
+    new.import(json!({"history": export(&old).await})).await;
+    for shop in [&old, &new] {
+        let stored = shop.get("profiles/ann/export").await;
+        assert_eq!(stored["metrics"]["paid"][0]["value"], 87);
+
+        let values = stored["exposures"].as_array().unwrap().iter().map(|seen| seen["value"].as_i64().unwrap_or(0));
+        assert_eq!(values.sum::<i64>(), 87);
+    }
+}

@@ -138,7 +138,8 @@ impl<L: StateReader> Draft<'_, L> {
 
         match record.entry {
             PastEntry::None | PastEntry::Event(_) => return Ok(false),
-            PastEntry::Impression(exposure) => {
+            PastEntry::Impression(exposure, value) => {
+                history.note_impression_value(exposure.moved_to(at), value);
                 profile.insert_exposure(exposure.moved_to(at).imported());
                 profile.replace_implied(exposure.offer, now);
                 self.confirm_mentions(id, profile, exposure.offer, at, false);
@@ -226,7 +227,8 @@ impl<L: StateReader> Draft<'_, L> {
                 history.retract_outcome(&OutcomeRecord { at, ..outcome });
                 stale.outcomes.push((outcome.offer, at));
             }
-            Stored::Impression(seen) => {
+            Stored::Impression(seen, value) => {
+                history.retract_impression_value(seen.moved_to(at), value);
                 profile.retract_imported(seen.moved_to(at));
                 profile.restore_implied(seen.offer, now);
                 stale.has_lost_impression = true;
@@ -285,7 +287,7 @@ impl PastRecord {
         let stored = match self.entry {
             PastEntry::None => self.order.as_ref().map_or(Stored::Nowhere, |order| Stored::Order(order.hash)),
             PastEntry::Event(_) => Stored::Nowhere,
-            PastEntry::Impression(seen) => Stored::Impression(seen.moved_to(Timestamp(0))),
+            PastEntry::Impression(seen, value) => Stored::Impression(seen.moved_to(Timestamp(0)), value),
             PastEntry::Outcome(outcome, _) => Stored::Outcome(OutcomeRecord { at: Timestamp(0), ..outcome }),
         };
 

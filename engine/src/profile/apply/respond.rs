@@ -268,7 +268,11 @@ impl<L: StateReader> Draft<'_, L> {
             let shown = joined.newly_shown.or(joined.proposition);
             let subject = (respond.offer, shown, CountEvent::Impression);
             charge = self.use_cap_units(profile, &respond.counts, subject, &mut joined.spare, answer).0;
-            profile.count_impression(respond.dimensions().at(now), shown, respond.metrics.feeds.iter());
+
+            let seen = respond.dimensions().at(now);
+            let value = respond.value.map(|amount| amount.value);
+            profile.count_impression(seen, shown, respond.metrics.feeds.iter());
+            profile.interactions.get_or_insert_default().note_impression_value(seen, value);
         }
         self.return_spare(joined.spare);
 

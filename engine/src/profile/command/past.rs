@@ -5,7 +5,7 @@ use bincode::{Decode, Encode};
 use crate::calendar::{Calendar, IsoDate};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
-use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, TenantId};
+use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, TenantId};
 use crate::limits::PAST_PARTS_PER_COMMAND;
 use crate::model::offer::CapScope;
 use crate::model::settings::Sentiment;
@@ -117,7 +117,8 @@ pub struct PastRecord {
 pub(crate) enum PastEntry {
     /// The record is an order, or counts only in metrics.
     None,
-    Impression(Exposure),
+    /// An impression, and its value.
+    Impression(Exposure, Option<Micros>),
     /// An outcome, and whether it is positive.
     Outcome(OutcomeRecord, bool),
     Event(EventBody),
@@ -160,7 +161,7 @@ impl PastRecord {
             let placement = placement.unwrap_or(PlacementKey::NONE);
             entry = if outcome.key == IMPRESSION {
                 let exposure = Exposure::new(at, offer, creative, channel, placement);
-                PastEntry::Impression(exposure.in_category(category))
+                PastEntry::Impression(exposure.in_category(category), value.map(|amount| amount.value))
             } else if order.is_some() {
                 let shown = Dimensions { offer, category, creative, channel, placement };
                 let uncounted = withheld.then_some(Uncounted::Holdout);

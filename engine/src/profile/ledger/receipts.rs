@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::codec;
-use crate::keys::{CapKey, MetricKey};
+use crate::keys::{CapKey, MetricKey, Micros};
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{Exposure, OutcomeRecord};
 use crate::time::Timestamp;
@@ -51,8 +51,8 @@ pub(crate) struct Effects {
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub(crate) enum Stored {
     Nowhere,
-    /// An impression, without its time.
-    Impression(Exposure),
+    /// An impression, without its time, and its value.
+    Impression(Exposure, Option<Micros>),
     /// An outcome, without its time.
     Outcome(OutcomeRecord),
     /// The event with this fingerprint.

@@ -63,6 +63,8 @@ impl Profile {
 impl InteractionHistory {
     fn take_in(&mut self, mut other: InteractionHistory, scope: u128) -> Result<(), Refusal> {
         self.add_older(&other);
+        let values = self.impression_values.drain(..).chain(other.impression_values);
+        self.impression_values = in_order(values, |(seen, _)| seen.at());
         self.outcomes = in_order(self.outcomes.drain(..).chain(other.outcomes), |outcome| outcome.at);
         for used in other.cap_uses.iter().cloned() {
             match self.cap_uses.of_mut(used.cap) {

@@ -149,6 +149,7 @@ impl Profile {
     pub(crate) fn trim_history(&mut self, now: Timestamp, age_ms: i64) {
         if let Some(interactions) = &mut self.interactions {
             interactions.outcomes.retain(|outcome| now.since_ms(outcome.at) < age_ms);
+            interactions.impression_values.retain(|(seen, _)| now.since_ms(seen.at()) < age_ms);
             interactions.events.trim(now, age_ms);
             interactions.trim_receipts(now, age_ms);
         }
@@ -265,6 +266,7 @@ impl InteractionHistory {
 
     fn shrink(&mut self) {
         self.older.shrink_to_fit();
+        self.impression_values.shrink_to_fit();
         self.outcomes.shrink_to_fit();
         self.cap_uses.shrink_to_fit();
         self.reservations.shrink_to_fit();

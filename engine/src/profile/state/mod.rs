@@ -29,8 +29,8 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::outcomes::REDEMPTION;
 use crate::keys::{
-    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut, OutcomeKey, PlacementKey, SchemaKey,
-    Symbol,
+    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OptOut, OutcomeKey, PlacementKey,
+    SchemaKey, Symbol,
 };
 use crate::model::settings::currency::Amount;
 use crate::profile::command::decision::Ghost;
@@ -140,6 +140,11 @@ impl Exposure {
         self.unpack() & IMPORTED != 0
     }
 
+    /// Returns the parts of the impression that never change: all but its category.
+    pub(crate) fn identity(&self) -> (Timestamp, OfferKey, CreativeKey, ChannelKey, PlacementKey) {
+        (self.at(), self.offer, self.creative, self.channel, self.placement())
+    }
+
     /// Returns the time of the exposure.
     pub fn at(&self) -> Timestamp {
         Timestamp((self.unpack() >> TIME_SHIFT) as i64)
@@ -182,6 +187,8 @@ pub struct InteractionHistory {
     pub older_until: Timestamp,
     /// The impression count assumed for any offer, channel or other item that has no entry in `older`.
     pub older_rest: u32,
+    /// The impressions that were reported with a value, each with that value, oldest first.
+    pub impression_values: Vec<(Exposure, Micros)>,
     /// Outcomes other than impressions, oldest first.
     pub outcomes: Vec<OutcomeRecord>,
     /// The confirmed uses of profile caps, one entry for each cap.

@@ -1,6 +1,8 @@
 //! The questions that a decision asks of a profile: impressions, fatigue and the use of caps.
 
-use crate::keys::{CapKey, OfferKey, OptOut, SchemaKey};
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::keys::{CapKey, Micros, OfferKey, OptOut, SchemaKey};
 use crate::primitives::counting::Window;
 use crate::profile::command::{Counted, TakeAccount};
 use crate::profile::ledger::facts::OrderFacts;
@@ -11,6 +13,16 @@ use crate::profile::tallies::experiments::Experiments;
 use crate::time::Timestamp;
 
 impl InteractionHistory {
+    /// Returns the value that each of the profile's `exposures` was reported with. O(exposures · log values).
+    pub fn values_of(&self, exposures: &[Exposure]) -> Vec<Option<Micros>> {
+        let mut values = BTreeMap::<_, VecDeque<Micros>>::new();
+        for (seen, value) in &self.impression_values {
+            values.entry(seen.identity()).or_default().push_back(*value);
+        }
+
+        exposures.iter().map(|seen| values.get_mut(&seen.identity())?.pop_front()).collect()
+    }
+
     /// Returns the number of impressions of `counted` that are no longer stored individually.
     pub(crate) fn older(&self, counted: Counted) -> u32 {
         let known = self.older.iter().find(|(what, _)| *what == counted).map(|(_, count)| *count);

@@ -2,7 +2,7 @@
 //!
 //! A cap without room for a counter has no unit. Facts are never dropped for room: `apply/fact_quota.rs` refuses new ones.
 
-use crate::keys::{CapKey, OfferKey, OptOut};
+use crate::keys::{CapKey, Micros, OfferKey, OptOut};
 use crate::limits::{INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE};
 use crate::primitives::counting::Window;
 use crate::profile::command::Counted;
@@ -45,12 +45,7 @@ impl Profile {
 
     /// Removes one live impression.
     pub(crate) fn retract_exposure(&mut self, gone: Exposure) {
-        let is_alike = |seen: &Exposure| {
-            (seen.offer, seen.creative, seen.channel, seen.placement())
-                == (gone.offer, gone.creative, gone.channel, gone.placement())
-                && seen.at() == gone.at()
-        };
-        let Some(place) = self.exposures.iter().position(is_alike) else { return };
+        let Some(place) = self.exposures.iter().position(|seen| seen.identity() == gone.identity()) else { return };
         self.exposures = [&self.exposures[..place], &self.exposures[place + 1..]].concat().into();
     }
 }
@@ -63,6 +58,20 @@ impl InteractionHistory {
         let most = counts[kept(OLDER_PER_PROFILE)];
         self.older.retain(|(counted, count)| *count > most || *counted == Counted::All);
         self.older_rest = self.older_rest.max(most);
+    }
+
+    /// Keeps the value of an impression, so that an export can print it.
+    pub(crate) fn note_impression_value(&mut self, seen: Exposure, value: Option<Micros>) {
+        let place = self.impression_values.partition_point(|(known, _)| known.at() <= seen.at());
+        self.impression_values.splice(place..place, value.map(|value| (seen, value)));
+    }
+
+    /// Undoes [`InteractionHistory::note_impression_value`].
+    pub(crate) fn retract_impression_value(&mut self, seen: Exposure, value: Option<Micros>) {
+        let Some(value) = value else { return };
+        if let Some(place) = self.impression_values.iter().position(|known| *known == (seen, value)) {
+            self.impression_values.remove(place);
+        }
     }
 
     /// Removes one outcome.

@@ -98,6 +98,7 @@ impl Profile {
 impl InteractionHistory {
     fn fact_weight(&self) -> usize {
         size_of_val(self.outcomes.as_slice())
+            + size_of_val(self.impression_values.as_slice())
             + size_of_val(self.answered.as_slice())
             + size_of_val(self.ghosts.as_slice())
             + self.past_records.weight()

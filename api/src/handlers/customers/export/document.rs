@@ -75,6 +75,9 @@ pub(super) struct Shown<'a> {
     pub(super) at: String,
     #[serde(flatten)]
     pub(super) ids: EntityIds<'a>,
+    /// The value that the impression was reported with, in the reporting currency.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) value: Option<Number>,
     /// Always 1, because each impression has its own entry.
     pub(super) times: u32,
 }

@@ -115,7 +115,7 @@ impl<'a> Names<'a> {
         CapName { cap_id: key.0, offer_id, key: name }
     }
 
-    fn exposure(&self, seen: &Exposure) -> Shown<'a> {
+    fn exposure(&self, seen: &Exposure, value: Option<Micros>) -> Shown<'a> {
         let ids = EntityIds {
             offer_id: self.offer(seen.offer),
             creative_id: self.catalog.creatives().id_of(seen.creative),
@@ -123,7 +123,7 @@ impl<'a> Names<'a> {
             placement_id: self.catalog.placements().id_of(seen.placement()),
             category_id: seen.category().and_then(|category| self.catalog.categories().id_of(category)),
         };
-        Shown { at: iso(seen.at()), ids, times: 1 }
+        Shown { at: iso(seen.at()), ids, value: value.map(money), times: 1 }
     }
 
     fn counted(&self, counted: Counted) -> CountScope<'a> {
@@ -392,7 +392,7 @@ fn describe<'a>(
         rows: rows(names.catalog, profile),
         opt_outs: interactions.opt_outs.iter().map(|opt_out| describe_opt_out(*opt_out, names.catalog)).collect(),
         contact_counts: contact_counts(names, profile, now),
-        exposures: profile.exposures.iter().map(|seen| names.exposure(seen)).collect(),
+        exposures: profile.impressions().map(|(seen, value)| names.exposure(seen, value)).collect(),
         earlier_exposures: (!interactions.older.is_empty()).then(|| Earlier {
             until: iso(interactions.older_until),
             counts: interactions.older.iter().map(count).collect(),
