@@ -1,7 +1,9 @@
 //! A line of an import of history.
 
 use proffer_engine::model::settings::currency::Currency;
+use proffer_engine::profile::ledger::readings::ExportPosition;
 use proffer_engine::record;
+use proffer_engine::time::Timestamp;
 
 use crate::wire::field::{Customer, Facts, Name};
 
@@ -45,9 +47,26 @@ record! {
         pub occurrence: u32 => "occurrence" = 1,
         /// Set by an export of profiles. The tenant that exported a record has counted it, and refuses it.
         pub exported_by: Option<Name> => "exportedBy" = None,
-        /// Set by an export of profiles. A customer's lines replace those of earlier exports, from the oldest line's time on.
+        /// Set by an export of profiles. A customer's lines replace those of earlier exports.
         pub exported_at: Option<Name> => "exportedAt" = None,
+        /// Set by an export of profiles, so that an import can tell a filtered file from a complete one.
+        pub export_position: Option<Name> => "exportPosition" = None,
         /// True to remove the record that this line has imported before.
         pub deleted: bool => "deleted" = false,
     }
+}
+
+/// Returns the `exportPosition` of a line.
+pub(crate) fn write_position(ExportPosition { line, kind, total, since }: &ExportPosition) -> String {
+    format!("{line}/{}/{}/{total}/{}", kind.start, kind.end, since.0)
+}
+
+/// Parses the `exportPosition` of a line.
+pub(crate) fn parse_position(text: &str) -> Option<ExportPosition> {
+    let (numbers, since) = text.rsplit_once('/')?;
+    let numbers: Vec<u32> = numbers.split('/').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+    let [line, start, end, total] = numbers[..] else { return None };
+
+    let position = ExportPosition { line, kind: start..end, total, since: Timestamp(since.parse().ok()?) };
+    (position.kind.contains(&line) && end <= total).then_some(position)
 }

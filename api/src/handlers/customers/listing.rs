@@ -1,5 +1,6 @@
 //! `GET /profiles`: lists all profiles of a tenant.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
@@ -10,6 +11,7 @@ use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
 use proffer_engine::keys::{CustomerId, Micros};
 use proffer_engine::profile::ledger::event_log::EventBody;
 use proffer_engine::profile::ledger::facts::{Fact, Message, RefundId};
+use proffer_engine::profile::ledger::readings::ExportPosition;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use xxhash_rust::xxh3::xxh3_64;
@@ -19,6 +21,7 @@ use crate::handlers::customers::profiles::{Rows, Values, rows};
 use crate::limits::{LISTED_BYTES_MAX, PROFILES_READ_AT_ONCE};
 use crate::problem::Problem;
 use crate::response::json_ok;
+use crate::wire::history::write_position;
 use crate::wire::value::Number;
 
 /// A page of a tenant's profiles. It may be empty although more pages follow.
@@ -63,6 +66,8 @@ struct ListedRecord<'a> {
     exported_by: &'a str,
     /// The page's `readAt`, by which an import tells a later export from an earlier one.
     exported_at: &'a str,
+    /// The place of the record among those of its profile, by which an import tells a filtered file from a complete one.
+    export_position: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     creative_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -152,6 +157,24 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
     of_orders.into_iter().chain(events).chain(impressions).chain(outcomes).collect()
 }
 
+/// Numbers the records of a profile, kind by kind. The profile has all of its records from the time `since` on.
+fn set_positions(history: &mut [ListedRecord<'_>], since: Timestamp) {
+    let total = history.len() as u32;
+    let mut kinds = BTreeMap::<_, Vec<usize>>::new();
+    for (index, record) in history.iter().enumerate() {
+        let kind = (record.outcome, record.event_type.clone(), record.offer_id, record.refund_id.is_some());
+        kinds.entry(kind).or_default().push(index);
+    }
+
+    let mut kind = 0..0;
+    for indexes in kinds.into_values() {
+        kind = kind.end..kind.end + indexes.len() as u32;
+        for (index, line) in indexes.into_iter().zip(kind.clone()) {
+            history[index].export_position = write_position(&ExportPosition { line, kind: kind.clone(), total, since });
+        }
+    }
+}
+
 fn money(micros: Micros) -> Number {
     Number(micros.0 as f64 / 1e6)
 }
@@ -198,10 +221,11 @@ fn line_of(catalog: &TenantCatalog, fact: Fact, number: usize) -> ListedRecord<'
 
 impl<'a> ListedProfile<'a> {
     /// Returns `None` if the profile was deleted after its id was listed.
-    fn of(found: &'a Found, exporter: &'a str, read_at: &'a str) -> Option<Self> {
+    fn of(found: &'a Found, exporter: &'a str, read_at: &'a str, now: Timestamp) -> Option<Self> {
         let profile = found.profile.as_ref()?;
         let mut history = history(&found.view.catalog, profile, exporter);
         history.iter_mut().for_each(|record| record.exported_at = read_at);
+        set_positions(&mut history, now.plus_ms(-found.view.catalog.quotas().history_ms()));
 
         Some(ListedProfile {
             customer_id: &found.customer.0,
@@ -253,7 +277,8 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             if let Some(profile) = one.profile.as_mut().filter(|_| !has_history) {
                 (profile.exposures, profile.interactions) = (Vec::new(), None);
             }
-            bytes += serde_json::to_vec(&ListedProfile::of(&one, &exporter, &read_at)).map_or(0, |json| json.len());
+            let listed = ListedProfile::of(&one, &exporter, &read_at, ctx.now());
+            bytes += serde_json::to_vec(&listed).map_or(0, |json| json.len());
             found.push(one);
         }
 
@@ -264,6 +289,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         }
     }
 
-    let items = found.iter().filter_map(|one| ListedProfile::of(one, &exporter, &read_at)).collect();
+    let now = handle.time()?;
+    let items = found.iter().filter_map(|one| ListedProfile::of(one, &exporter, &read_at, now)).collect();
     Ok(json_ok(&ProfilePage { items, next_cursor, read_at: read_at.clone() }))
 }

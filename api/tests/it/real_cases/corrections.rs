@@ -301,3 +301,76 @@ async fn a_move_keeps_the_value_of_each_impression() {
         assert_eq!(values.sum::<i64>(), 87);
     }
 }
+
+/// Returns Ann's history as it is exported at a later time. As in the command line, only equal records get numbers above 1.
+async fn export_at(time: &str, [old, new]: [&Shop; 2]) -> Vec<Value> {
+    old.travel_to(time);
+    new.travel_to(time);
+
+    let lines = export(old).await;
+    let content = |line: &Value| with(line.clone(), json!({"occurrence": null, "exportPosition": null}));
+    let contents = Vec::from_iter(lines.iter().map(content));
+    let occurrence = |index: usize| contents[..=index].iter().filter(|other| **other == contents[index]).count();
+    lines.into_iter().enumerate().map(|(index, line)| with(line, json!({"occurrence": occurrence(index)}))).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_complete_export_removes_each_record_that_it_lacks() {
+    let old = shop().await;
+    let new = shop().await;
+    let removed = lines(&[json!({"timestamp": "2026-05-01"}), json!({"orderId": "1"})]);
+    old.import(json!({"history": removed})).await;
+    changes(&old, &line(json!({"outcome": "click"}))).await;
+    let first = export_at("2026-06-01T13:00:00Z", [&old, &new]).await;
+    new.import(json!({"history": first})).await;
+
+    old.import(json!({"history": Vec::from_iter(removed.iter().map(deleted))})).await;
+    changes(&old, &line(json!({"outcome": "click", "value": 5}))).await;
+
+    // A customer's lines can arrive in several calls, and in any order.
+    for line in export_at("2026-06-01T14:00:00Z", [&old, &new]).await.iter().rev().chain(&first) {
+        changes(&new, line).await;
+    }
+    assert_eq!(state(&new).await, state(&old).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_filtered_export_removes_no_record_that_the_exporter_still_has() {
+    let old = shop().await;
+    let new = shop().await;
+    for shop in [&old, &new] {
+        shop.post("offers", json!({"id": "b", "name": "B"})).await;
+    }
+
+    let places = [json!({}), json!({"offerId": "B"}), json!({"channel": "web"})];
+    let wrong = line(json!({"outcome": "impression", "value": 1}));
+    old.import(json!({"history": lines(&places)})).await;
+    changes(&old, &wrong).await;
+    new.import(json!({"history": export_at("2026-06-01T13:00:00Z", [&old, &new]).await})).await;
+    changes(&old, &deleted(&wrong)).await;
+
+    for (hour, field, value) in [(14, "offerId", "a"), (15, "offerId", "b"), (16, "channel", "web")] {
+        let mut filtered = export_at(&format!("2026-06-01T{hour}:00:00Z"), [&old, &new]).await;
+        filtered.retain(|line| line[field] == value);
+
+        new.import(json!({"history": filtered})).await;
+        assert_eq!(state(&new).await, state(&old).await, "{value}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_export_keeps_the_records_that_have_aged_at_the_exporter() {
+    let old = shop().await;
+    let new = shop().await;
+    old.set_quotas(json!({"historySeconds": 40 * 86_400})).await;
+    old.report("respond", outcome("1", 80)).await;
+    old.travel_to("2026-06-20T00:00:00Z");
+    old.report("respond", outcome("1", -30)).await;
+    new.import(json!({"history": export_at("2026-06-21T00:00:00Z", [&old, &new]).await})).await;
+
+    // The order has expired with its refund, which is younger than the history.
+    old.travel_to("2026-07-20T00:00:00Z");
+    old.report("events", json!({"customerId": "ann", "type": "buy", "value": 5})).await;
+    new.import(json!({"history": export_at("2026-07-21T00:00:00Z", [&old, &new]).await})).await;
+    assert_eq!(state(&new).await[0], state(&old).await[0]);
+}

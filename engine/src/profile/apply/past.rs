@@ -8,7 +8,8 @@ use crate::profile::apply::{Outcome, Refusal};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords};
 use crate::profile::ledger::event_log::EventFact;
 use crate::profile::ledger::facts::{Claim, Fact, Source, Unit, UnitState};
-use crate::profile::ledger::receipts::{Effects, Export, Receipt, Receipts, Stored};
+use crate::profile::ledger::readings::{Export, Progress};
+use crate::profile::ledger::receipts::{Effects, Receipt, Receipts, Stored};
 use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::time::Timestamp;
@@ -21,6 +22,8 @@ struct Stale {
     outcomes: Vec<(OfferKey, Timestamp)>,
     /// True if an impression was removed.
     has_lost_impression: bool,
+    /// The greatest effect of a line on its export.
+    progress: Progress,
 }
 
 impl<L: StateReader> Draft<'_, L> {
@@ -28,12 +31,16 @@ impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn import_past(&mut self, past: &PastRecords) -> Result<Outcome, Refusal> {
         let id = ProfileId { tenant: past.tenant.clone(), customer: past.customer.clone() };
         let mut profile = self.open_active(&id)?;
+        let has_imports = !profile.receipts_mut().is_empty();
         let mut stale = Stale::default();
         let mut records = 0;
         for record in &past.records {
             records += u32::from(self.import_record(&id, &mut profile, record, &mut stale)?);
         }
 
+        if stale.progress == Progress::Replacement {
+            self.remove_replaced(&mut profile, &mut stale);
+        }
         if stale.has_lost_impression {
             let offers = self.withdraw_mentions(&id, &mut profile);
             let answers = &profile.interactions.get_or_insert_default().answered;
@@ -47,7 +54,7 @@ impl<L: StateReader> Draft<'_, L> {
             history.restore_extremes(self.now());
         }
 
-        if records > 0 {
+        if records > 0 || has_imports && stale.progress != Progress::None {
             profile.trim_history(self.now(), past.history_ms);
             self.store_profile(id, profile);
         }
@@ -66,17 +73,13 @@ impl<L: StateReader> Draft<'_, L> {
             return self.remove_record(profile, record.digest, stale);
         }
 
-        let at = record.counts_at(self.now());
-        let mut has_removed = false;
-        if let Some(export) = record.export {
-            if export.is_replaced(at, profile.receipts_mut().exports()) {
-                return Ok(false);
-            }
-            has_removed = self.replace_exports(profile, export, at, stale);
+        if record.export.is_some_and(|export| !profile.receipts_mut().admit(record, export, self.now(), stale)) {
+            return Ok(false);
         }
 
+        let mut has_removed = false;
         if profile.receipts_mut().get(record.digest).is_some_and(|known| known.content != record.content) {
-            has_removed |= self.remove_record(profile, record.digest, stale)?;
+            has_removed = self.remove_record(profile, record.digest, stale)?;
         }
         Ok(self.count_record(id, profile, record, stale)? || has_removed)
     }
@@ -167,14 +170,19 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(is_known)
     }
 
-    /// Removes the records of earlier exports from the time `from` on. Older ones may have left the exporter's history, and stay.
-    fn replace_exports(&mut self, profile: &mut Profile, export: Export, from: Timestamp, stale: &mut Stale) -> bool {
-        if !profile.receipts_mut().extend_export(export, from) {
-            return false;
-        }
+    /// Removes the records of earlier exports that a later one lacks. Those that may have aged at the exporter stay.
+    fn remove_replaced(&mut self, profile: &mut Profile, stale: &mut Stale) {
+        let history = profile.interactions.get_or_insert_default();
+        let readings = history.past_records.readings().clone();
+        let orders = history.orders.clone();
 
-        let exports = profile.receipts_mut().exports().to_vec();
-        let is_replaced = |effects: &Effects| effects.export.is_some_and(|own| own.is_replaced(effects.at, &exports));
+        // An order ages as a whole, so its refunds leave with its first report.
+        let start = |effects: &Effects| {
+            let Stored::Order(hash) = effects.stored else { return effects.at };
+            orders.get(hash).and_then(|order| Some(order.facts.first()?.at)).unwrap_or(effects.at)
+        };
+        let is_replaced = |effects: &Effects| effects.export.is_some_and(|own| readings.replace(own, start(effects)));
+
         let mut replaced = Vec::new();
         profile.receipts_mut().retain(|digest, receipt| {
             let goes = receipt.effects.as_ref().is_some_and(is_replaced);
@@ -189,7 +197,6 @@ impl<L: StateReader> Draft<'_, L> {
                 profile.receipts_mut().insert(*digest, receipt);
             }
         }
-        !replaced.is_empty()
     }
 
     /// Adds the receipts of a merged profile, whose counts `profile` already includes. A record that both have counts once.
@@ -206,8 +213,8 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
 
-        for &(export, from) in incoming.exports() {
-            profile.receipts_mut().extend_export(export, from);
+        if !incoming.is_empty() {
+            profile.receipts_mut().readings_mut().take_in(incoming.readings());
         }
         if incoming.start().is_some() {
             profile.interactions.get_or_insert_default().restore_extremes(self.now());
@@ -296,6 +303,23 @@ impl PastRecord {
             Effects { imported_at: now, at, export: self.export, stored, caps: Vec::new(), feeds: Vec::new() };
         effects.note_caps(self, now);
         Receipt { content: self.content, settled: Vec::new(), effects: Some(effects) }
+    }
+}
+
+impl Receipts {
+    /// Notes the line of an export. Returns false if a later export has replaced it.
+    fn admit(&mut self, record: &PastRecord, export: Export, now: Timestamp, stale: &mut Stale) -> bool {
+        if let Some(position) = &record.position {
+            stale.progress = stale.progress.max(self.readings_mut().note(export, position));
+        }
+
+        let known = self.get(record.digest).and_then(|receipt| receipt.effects?.export);
+        if known.is_some_and(|known| export.precedes(known)) || self.readings().replace(export, record.counts_at(now)) {
+            return false;
+        }
+
+        self.renew(record.digest, export, now);
+        true
     }
 }
 

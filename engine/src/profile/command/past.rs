@@ -16,7 +16,7 @@ use crate::profile::command::measuring::{EventKind, MetricEvent, feeds_of, metri
 use crate::profile::command::planning::counted_event;
 use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::{Claim, Order, OrderReport};
-use crate::profile::ledger::receipts::Export;
+use crate::profile::ledger::readings::{Export, ExportPosition};
 use crate::profile::records::{Dimensions, Uncounted};
 use crate::profile::state::metrics::{Feed, Trigger};
 use crate::profile::state::view::Instant;
@@ -33,6 +33,8 @@ pub struct PastRequest<'a> {
     pub content: Option<u32>,
     /// The export that wrote the line.
     pub export: Option<Export>,
+    /// The place of the line in that export.
+    pub position: Option<ExportPosition>,
     /// True if the line removes its record.
     pub is_deleted: bool,
     /// The time of the record, or the start of `day` in the tenant's time zone.
@@ -100,6 +102,7 @@ pub struct PastRecord {
     pub(crate) digest: u64,
     pub(crate) content: Option<u32>,
     pub(crate) export: Option<Export>,
+    pub(crate) position: Option<ExportPosition>,
     pub(crate) is_deleted: bool,
     pub(crate) entry: PastEntry,
     /// The profile caps that count the record if it is in their window.
@@ -131,6 +134,7 @@ impl PastRecord {
             digest,
             content,
             export,
+            position,
             is_deleted,
             at,
             day,
@@ -195,7 +199,7 @@ impl PastRecord {
         let latest = at.plus_ms(if day.is_some() { 2 * DAY_MS } else { 0 }).min(now.now);
         caps.retain(|(_, window)| may_contain(*window, latest, now.now));
         feeds.retain(|feed| may_contain(feed.window, latest, now.now));
-        PastRecord { digest, content, export, is_deleted, at, day, entry, caps, feeds, order, claim }
+        PastRecord { digest, content, export, position, is_deleted, at, day, entry, caps, feeds, order, claim }
     }
 
     /// Returns the time at which the record counts. It is never after `now`.

@@ -12,4 +12,5 @@ pub mod event_log;
 pub mod fact_set;
 pub mod facts;
 pub mod offer_facts;
+pub mod readings;
 pub mod receipts;

@@ -7,20 +7,10 @@ use bincode::{Decode, Encode};
 
 use crate::codec;
 use crate::keys::{CapKey, MetricKey, Micros};
+use crate::profile::ledger::readings::{Export, Readings};
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{Exposure, OutcomeRecord};
 use crate::time::Timestamp;
-
-/// The records of one kind in one reading of a profile by an export of another tenant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Export {
-    /// A hash of that tenant and of the customer's id there.
-    pub source: u32,
-    /// A hash of the outcome or event type, and of whether the records are refunds. A file may have only some kinds.
-    pub kind: u32,
-    /// The time of the reading.
-    pub at: Timestamp,
-}
 
 /// The content hash and the effects of one imported record, kept to recognize and to undo it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -72,20 +62,7 @@ struct Table {
     bytes: Vec<u8>,
     /// No receipt with effects was imported before this time.
     start: Option<Timestamp>,
-    /// The imported exports, each with the time of its oldest line.
-    exports: Vec<(Export, Timestamp)>,
-}
-
-impl Export {
-    /// Returns true if one of the imported `exports` replaces this export's records of the time `at`.
-    pub(crate) fn is_replaced(self, at: Timestamp, exports: &[(Export, Timestamp)]) -> bool {
-        exports.iter().any(|(later, from)| self.precedes(*later) && *from <= at)
-    }
-
-    /// Returns true if `later` is a later reading of the same profile and kind.
-    fn precedes(self, later: Export) -> bool {
-        self.source == later.source && self.kind == later.kind && self.at < later.at
-    }
+    readings: Readings,
 }
 
 impl Receipt {
@@ -98,6 +75,10 @@ impl Receipt {
 }
 
 impl Table {
+    fn is_empty(&self) -> bool {
+        self.index.is_empty()
+    }
+
     fn place_of(&self, digest: u64) -> Option<usize> {
         let place = self.index.partition_point(|(known, _)| *known < digest);
         (self.index.get(place)?.0 == digest).then_some(place)
@@ -115,8 +96,14 @@ impl Receipts {
 
     /// Returns the first receipt with this digest. O(log receipts).
     pub(crate) fn get(&self, digest: u64) -> Option<Receipt> {
-        let table = self.0.as_ref()?;
-        table.read(&table.index[table.place_of(digest)?].1)
+        self.all_of(digest).next()
+    }
+
+    fn all_of(&self, digest: u64) -> impl Iterator<Item = Receipt> {
+        self.0.iter().flat_map(move |table| {
+            let rest = table.index.iter().skip(table.place_of(digest).unwrap_or(table.index.len()));
+            rest.take_while(move |(known, _)| *known == digest).filter_map(|(_, range)| table.read(range))
+        })
     }
 
     /// Returns the receipts, in the order of their digests.
@@ -160,7 +147,7 @@ impl Receipts {
     /// Lets `keep` change each receipt, and removes those for which it returns false. O(receipts).
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(u64, &mut Receipt) -> bool) {
         let old = std::mem::take(self);
-        self.table_mut().exports = old.exports().to_vec();
+        self.table_mut().readings = old.readings().clone();
 
         for (digest, mut receipt) in old.iter() {
             if keep(digest, &mut receipt) {
@@ -174,45 +161,50 @@ impl Receipts {
         self.0.as_ref()?.start
     }
 
-    /// Returns the imported exports, each with the time of its oldest line.
-    pub(crate) fn exports(&self) -> &[(Export, Timestamp)] {
-        self.0.as_ref().map_or(&[], |table| &table.exports)
+    /// Returns the exports of which a line was imported.
+    pub(crate) fn readings(&self) -> &Readings {
+        static NONE: Readings = Readings::EMPTY;
+        self.0.as_ref().map_or(&NONE, |table| &table.readings)
     }
 
-    /// Notes that an export has a line of the time `at`. Returns true if an earlier export may still have lines from then on.
-    pub(crate) fn extend_export(&mut self, export: Export, at: Timestamp) -> bool {
-        if self.exports().iter().any(|(known, from)| *known == export && *from <= at) {
-            return false;
+    pub(crate) fn readings_mut(&mut self) -> &mut Readings {
+        &mut self.table_mut().readings
+    }
+
+    /// Passes the receipt with this digest from an earlier reading to `export`, which has the record too.
+    pub(crate) fn renew(&mut self, digest: u64, export: Export, now: Timestamp) {
+        let is_earlier = |effects: &Effects| effects.export.is_some_and(|own| own.precedes(export));
+        if !self.all_of(digest).any(|receipt| receipt.effects.as_ref().is_some_and(is_earlier)) {
+            return;
         }
 
-        let exports = &mut self.table_mut().exports;
-        exports.retain(|(known, _)| *known != export);
-        exports.push((export, at));
+        let receipts = Vec::from_iter(std::iter::from_fn(|| self.take(digest)));
+        for mut receipt in receipts.into_iter().rev() {
+            if let Some(effects) = receipt.effects.as_mut().filter(|effects| is_earlier(effects)) {
+                effects.export = Some(export);
+                effects.imported_at = now;
+            }
+            self.insert(digest, &receipt);
+        }
+    }
 
-        // All kinds of a reading begin at its oldest line, because a record can move to a later time.
-        let is_own = |known: &Export| (known.source, known.at) == (export.source, export.at);
-        let own: Vec<_> = exports.extract_if(.., |(known, _)| is_own(known)).collect();
-        let start = own.iter().map(|(_, from)| *from).fold(at, Ord::min);
-
-        let is_earlier = |known: &Export| own.iter().any(|(later, _)| known.precedes(*later));
-        let has_earlier = exports.iter().any(|(known, _)| is_earlier(known));
-        exports.retain(|(known, from)| !is_earlier(known) || *from < start);
-        exports.extend(own.iter().map(|(known, _)| (*known, start)));
-        has_earlier
+    /// Returns true if no record was imported.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.as_ref().is_none_or(|table| table.is_empty())
     }
 
     /// Frees unused memory, unless a clone shares the receipts.
     pub(crate) fn shrink_to_fit(&mut self) {
-        self.0.take_if(|table| table.index.is_empty());
+        self.0.take_if(|table| table.is_empty());
         if let Some(table) = self.0.as_mut().and_then(Arc::get_mut) {
             table.index.shrink_to_fit();
             table.bytes.shrink_to_fit();
         }
     }
 
-    /// Returns the size of the receipts in memory, in bytes. O(1).
+    /// Returns the size of the receipts in memory, in bytes. O(readings).
     pub(crate) fn weight(&self) -> usize {
         let Some(table) = &self.0 else { return 0 };
-        size_of::<Table>() + size_of_val(&*table.index) + table.bytes.len() + size_of_val(&*table.exports)
+        size_of::<Table>() + size_of_val(&*table.index) + table.bytes.len() + table.readings.weight()
     }
 }

@@ -225,8 +225,11 @@ impl Export<'_> {
         // With its number, a line counts once even if a page of profiles was read twice.
         let mut seen = BTreeMap::<String, u32>::new();
         for Opaque(mut line) in history {
+            let position = line.as_object_mut().context(UNEXPECTED_ANSWER)?.remove("exportPosition");
             let occurrence = *seen.entry(line.to_string()).and_modify(|count| *count += 1).or_insert(1);
+
             let members = line.as_object_mut().context(UNEXPECTED_ANSWER)?;
+            members.extend(position.map(|position| ("exportPosition".to_owned(), position)));
             members
                 .extend([("customerId".to_owned(), json!(customer_id)), ("occurrence".to_owned(), json!(occurrence))]);
             self.folder.write(HISTORY, &line)?;

@@ -15,7 +15,7 @@ use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::profile::command::measuring::{EventKind, NUMBER_MAX, micros};
 use proffer_engine::profile::command::past::{PastRecord, PastRecords, PastRequest};
 use proffer_engine::profile::ledger::facts::{OrderReport, RefundId};
-use proffer_engine::profile::ledger::receipts::Export;
+use proffer_engine::profile::ledger::readings::{Export, ExportPosition};
 use proffer_engine::profile::state::view::Instant;
 use proffer_engine::time::{DAY_MS, Day, Timestamp};
 use proffer_engine::value::{Members, Value};
@@ -29,7 +29,7 @@ use crate::handlers::warnings;
 use crate::limits::TIMESTAMP_AHEAD_MS_MAX;
 use crate::problem::Problem;
 use crate::wire::field::Name;
-use crate::wire::history::PastLine;
+use crate::wire::history::{PastLine, parse_position};
 use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::resolve::find;
 
@@ -242,10 +242,11 @@ impl<'a> Planner<'a> {
             );
         }
 
-        let export = self.export(&line, faults);
+        let offer = offer.or(owner);
+        let export = self.export(&line, offer, faults);
+        let position = position_of(&line, faults).filter(|_| export.is_some());
         let (at, day) = at?;
         let kind = kind?;
-        let offer = offer.or(owner);
         let channel = channel.or(implied);
         if let EventKind::Event(event_type) = kind
             && order.is_none()
@@ -253,8 +254,12 @@ impl<'a> Planner<'a> {
             && let Some(warning) = warnings::of_event(catalog, event_type)
         {
             self.planned.warnings.insert(format!("{warning}; until then, its lines are skipped"));
-            self.planned.skipped += 1;
-            return None;
+
+            // The profile must learn of each line of an export, or it takes the file for a filtered one.
+            if position.is_none() || self.dry_run {
+                self.planned.skipped += 1;
+                return None;
+            }
         }
 
         // An outcome or event with an id becomes a fact of its own, so that an export keeps its identity.
@@ -295,6 +300,7 @@ impl<'a> Planner<'a> {
             digest,
             content: id.map(|_| content as u32),
             export,
+            position,
             is_deleted: line.deleted,
             at,
             day,
@@ -314,7 +320,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the export that wrote the line.
-    fn export(&self, line: &PastLine, faults: &mut Faults) -> Option<Export> {
+    fn export(&self, line: &PastLine, offer: Option<OfferKey>, faults: &mut Faults) -> Option<Export> {
         let (exporter, time) = line.exported_by.as_ref().zip(line.exported_at.as_ref())?;
         let Some(date) = IsoDate::parse(&time.0) else {
             faults.add_at("exportedAt", "must be the ISO 8601 time that the export has written");
@@ -322,7 +328,7 @@ impl<'a> Planner<'a> {
         };
 
         let source = xxh3_64(&codec::encode(&(exporter, &*line.customer_id.0))) as u32;
-        let kind = xxh3_64(&codec::encode(&(&line.outcome, &line.event_type, line.refund_id.is_some()))) as u32;
+        let kind = xxh3_64(&codec::encode(&(&line.outcome, &line.event_type, offer, line.refund_id.is_some()))) as u32;
         Some(Export { source, kind, at: self.calendar.start_of(date) })
     }
 
@@ -364,6 +370,15 @@ impl<'a> Planner<'a> {
         faults.add_at("outcome", fault);
         None
     }
+}
+
+/// Returns the place of a line in its export.
+fn position_of(line: &PastLine, faults: &mut Faults) -> Option<ExportPosition> {
+    let position = parse_position(&line.export_position.as_ref()?.0);
+    if position.is_none() {
+        faults.add_at("exportPosition", "must be the text that the export has written");
+    }
+    position
 }
 
 /// Returns the amount of a line that has its own exchange rate.

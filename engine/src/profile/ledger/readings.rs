@@ -1,0 +1,181 @@
+//! The exports of other tenants that a profile has imported, and which of their lines have arrived.
+//!
+//! A file may be filtered, so a missing line proves nothing until all lines of its kind, or of its customer, have arrived.
+
+use std::ops::Range;
+
+use bincode::{Decode, Encode};
+
+use crate::time::Timestamp;
+
+/// The records of one kind in one reading of a profile by an export of another tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Export {
+    /// A hash of that tenant and of the customer's id there.
+    pub source: u32,
+    /// A hash of the outcome or event type, of the offer, and of whether the records are refunds.
+    pub kind: u32,
+    /// The time of the reading.
+    pub at: Timestamp,
+}
+
+/// The place of a line among the lines of its reading.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct ExportPosition {
+    /// The number of the line, from 0.
+    pub line: u32,
+    /// The numbers of the lines of its kind.
+    pub kind: Range<u32>,
+    /// The number of lines in the reading.
+    pub total: u32,
+    /// Records before this time may have left the exporter's history through age.
+    pub since: Timestamp,
+}
+
+/// The readings of which a profile has imported a line.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub(crate) struct Readings(Vec<Reading>);
+
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+struct Reading {
+    source: u32,
+    at: Timestamp,
+    since: Timestamp,
+    /// The lines that have arrived, sorted. No two ranges touch.
+    lines: Vec<Range<u32>>,
+    /// The kinds whose lines have all arrived. Empty once the reading is complete.
+    kinds: Vec<u32>,
+    is_complete: bool,
+}
+
+/// The effect of a line on its reading.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Progress {
+    /// The line had arrived before.
+    #[default]
+    None,
+    /// The line is new.
+    Line,
+    /// The line has completed its kind, so records of an earlier reading may be replaced now.
+    Replacement,
+}
+
+impl Export {
+    /// Returns true if `later` is a later reading of the same profile.
+    pub(crate) fn precedes(self, later: Export) -> bool {
+        self.source == later.source && self.at < later.at
+    }
+}
+
+impl Reading {
+    fn is_of(&self, export: Export) -> bool {
+        self.source == export.source && self.at == export.at
+    }
+
+    fn has(&self, lines: &Range<u32>) -> bool {
+        let place = self.lines.partition_point(|known| known.end <= lines.start);
+        self.lines.get(place).is_some_and(|known| known.start <= lines.start && lines.end <= known.end)
+    }
+
+    fn add(&mut self, lines: Range<u32>) {
+        let first = self.lines.partition_point(|known| known.end < lines.start);
+        let last = self.lines.partition_point(|known| known.start <= lines.end);
+
+        let touched = self.lines.drain(first..last);
+        let joined = touched.fold(lines, |joined, known| joined.start.min(known.start)..joined.end.max(known.end));
+        self.lines.insert(first, joined);
+    }
+}
+
+impl ExportPosition {
+    fn own_line(&self) -> Range<u32> {
+        self.line..self.line.saturating_add(1)
+    }
+}
+
+impl Readings {
+    pub(crate) const EMPTY: Readings = Readings(Vec::new());
+
+    /// Returns true if a later reading is known to have all that remains of this export's records of the time `at`.
+    pub(crate) fn replace(&self, export: Export, at: Timestamp) -> bool {
+        let mut later = self.0.iter().filter(|known| known.source == export.source && export.at < known.at);
+        later.any(|later| later.since <= at && (later.is_complete || later.kinds.contains(&export.kind)))
+    }
+
+    /// Notes that a line has arrived.
+    pub(crate) fn note(&mut self, export: Export, position: &ExportPosition) -> Progress {
+        let is_earlier = |known: &Reading| known.source == export.source && known.at < export.at;
+        let has_earlier = self.0.iter().any(is_earlier);
+
+        let reading = self.open(export, position.since);
+        if reading.has(&position.own_line()) {
+            return Progress::None;
+        }
+
+        reading.add(position.own_line());
+        if !reading.has(&position.kind) {
+            return Progress::Line;
+        }
+
+        reading.kinds.push(export.kind);
+        if reading.has(&(0..position.total)) {
+            reading.is_complete = true;
+            reading.kinds = Vec::new();
+            self.0.retain(|known| !is_earlier(known));
+        }
+        if has_earlier { Progress::Replacement } else { Progress::Line }
+    }
+
+    fn open(&mut self, export: Export, since: Timestamp) -> &mut Reading {
+        let place = self.0.iter().position(|known| known.is_of(export)).unwrap_or(self.0.len());
+        if place == self.0.len() {
+            self.0.reserve_exact(1);
+            self.0.push(Reading { source: export.source, at: export.at, since, ..Reading::default() });
+        }
+        &mut self.0[place]
+    }
+
+    /// Adds the readings of a merged profile.
+    pub(crate) fn take_in(&mut self, other: &Readings) {
+        for more in &other.0 {
+            let reading = self.open(Export { source: more.source, kind: 0, at: more.at }, more.since);
+            more.lines.iter().for_each(|lines| reading.add(lines.clone()));
+            reading.kinds.extend(&more.kinds);
+            reading.is_complete |= more.is_complete;
+        }
+    }
+
+    /// Returns the size of the readings in memory, in bytes.
+    pub(crate) fn weight(&self) -> usize {
+        let lists = |reading: &Reading| size_of_val(&*reading.lines) + size_of_val(&*reading.kinds);
+        size_of_val(&*self.0) + self.0.iter().map(lists).sum::<usize>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_reading_replaces_a_kind_exactly_if_all_of_its_lines_have_arrived(
+            lines in prop::collection::vec(0..6_u32, 0..20),
+        ) {
+            let mut readings = Readings::default();
+            for &line in &lines {
+                let kind = line / 3;
+                let position = ExportPosition { line, kind: 3 * kind..3 * kind + 3, total: 6, since: Timestamp(5) };
+                readings.note(Export { source: 1, kind, at: Timestamp(9) }, &position);
+            }
+
+            // The reading has no line of the last kind.
+            for (kind, mut needed) in [(0, 0..3), (1, 3..6), (2, 0..6)] {
+                let earlier = Export { source: 1, kind, at: Timestamp(8) };
+                prop_assert_eq!(readings.replace(earlier, Timestamp(5)), needed.all(|line| lines.contains(&line)));
+                prop_assert!(!readings.replace(earlier, Timestamp(4)));
+            }
+        }
+    }
+}
