@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::try_join_all;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::{CustomerId, OptOut, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
+use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::slots::SlotKey;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
@@ -13,7 +15,7 @@ use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Scan, ShardAnswer};
 use crate::requests::Listing;
 use crate::types::error::Error;
-use crate::types::limits::ERASURE_SLACK_MS;
+use crate::types::limits::{ALIASES_READ_AT_ONCE, ERASURE_SLACK_MS};
 
 /// One line of an export of opt-outs.
 #[derive(Clone, Debug)]
@@ -86,8 +88,32 @@ impl Handle {
 
         let exported_at = self.time()?;
         let read = |answer| if let ShardAnswer::OptOuts(page, next) = answer { Some((page, next)) } else { None };
-        let (opt_outs, next) = self.scan_page(Scan::OptOuts { tenant: tenant.clone() }, at, read, deadline).await?;
+        let (stored, next) = self.scan_page(Scan::OptOuts { tenant: tenant.clone() }, at, read, deadline).await?;
+
+        // The person's profile lists its aliases too, but its shard may have been read before the merge.
+        let (of_aliases, mut standing): (Vec<_>, Vec<_>) = stored.into_iter().partition(|one| one.may_be_lifted);
+        let aliases = Vec::from_iter(of_aliases.chunk_by(|one, next| one.customer == next.customer));
+        for some in aliases.chunks(ALIASES_READ_AT_ONCE) {
+            let reads = Vec::from_iter(some.iter().map(|of_alias| self.not_lifted(tenant, of_alias, deadline)));
+            standing.extend(try_join_all(reads).await?.into_iter().flatten());
+        }
+
+        let opt_outs = standing.into_iter().map(|one| (one.customer, one.opt_out)).collect();
         Ok(ListedOptOuts { opt_outs, exported_at, next })
+    }
+
+    /// Returns those opt-outs of one alias that its person still has.
+    async fn not_lifted(
+        &self,
+        tenant: &TenantId,
+        of_alias: &[StoredOptOut],
+        deadline: Instant,
+    ) -> Result<Vec<StoredOptOut>, Error> {
+        let Some(first) = of_alias.first() else { return Ok(Vec::new()) };
+        let found = self.find_profile(tenant, &first.customer, deadline).await?;
+
+        let successors = found.view.catalog.successors();
+        Ok(of_alias.iter().filter(|one| found.opt_outs().contains(&successors.current(one.opt_out))).cloned().collect())
     }
 
     /// Returns the erasures that may have come after an export at `exported_at`.

@@ -12,6 +12,7 @@ use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, MetricKey, OfferKey, OptOut, Revision, SchemaKey, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
+use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::apply::redemptions::{CodeOwner, OwnerSearch};
 use proffer_engine::profile::command::Forward;
 use proffer_engine::profile::command::handover::ParcelPart;
@@ -377,7 +378,7 @@ pub(crate) enum ShardAnswer {
     /// The result of a search of the profiles.
     Survey(Survey),
     /// A page of opt-outs, and the slot where the next page starts.
-    OptOuts(Vec<(CustomerId, OptOut)>, Option<Slot>),
+    OptOuts(Vec<StoredOptOut>, Option<Slot>),
     /// A tenant's learning evidence, by period.
     Evidence(Vec<PeriodTally>),
     /// The shard's progress in the current handover.

@@ -7,6 +7,7 @@ use proffer_engine::budget::message::AccountId;
 use proffer_engine::decide::analysis::audience::Audience;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, OptOut, Symbol, TenantId};
+use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::apply::visitors::visitor_key_of;
 use proffer_engine::profile::command::{Counted, Position, TakeAccount};
 use proffer_engine::profile::records::LogOffset;
@@ -248,10 +249,10 @@ fn find_histories(state: &ShardState, tenant: &TenantId, scopes: &[HistoryScope]
     }
 
     let mut opted_out = BTreeSet::new();
-    for (id, target) in state.all_opt_outs(tenant) {
-        opted_out.extend([false, true].map(|counts_outcomes| HistoryScope::OptOut(target, counts_outcomes)));
-        opted_out.extend(visitor_key_of(id).map(HistoryScope::of_visitors));
-        opted_out.extend(parse_hashed_id(id).map(|_| HistoryScope::Erased(target)));
+    for StoredOptOut { customer, opt_out, .. } in state.all_opt_outs(tenant) {
+        opted_out.extend([false, true].map(|counts_outcomes| HistoryScope::OptOut(opt_out, counts_outcomes)));
+        opted_out.extend(visitor_key_of(&customer.0).map(HistoryScope::of_visitors));
+        opted_out.extend(parse_hashed_id(&customer.0).map(|_| HistoryScope::Erased(opt_out)));
     }
 
     let has_history =

@@ -185,6 +185,8 @@ pub const PART_TIMEOUT: Duration = Duration::from_secs(60);
 pub const THROTTLED_PART_BYTES: usize = 16 * 1024;
 /// Number of opt-outs after which a page of an export ends.
 pub const OPT_OUTS_PAGE: usize = 2_048;
+/// Number of aliases whose persons an export of opt-outs reads at the same time.
+pub const ALIASES_READ_AT_ONCE: usize = 32;
 /// Maximum number of erasure records in one message between nodes.
 pub const ERASURES_PAGE: usize = 4_096;
 /// Default for the maximum time that erased data stays in logs and snapshots, in seconds.

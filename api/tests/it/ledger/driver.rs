@@ -160,12 +160,7 @@ impl Driver {
             json!({"history": self.export(run, ledger).await, "opt-outs": self.export_opt_outs(run, ledger).await});
         importer.ok("POST", "/api/v1/import", &files.to_string()).await;
         let mut differences = compare(&reading::profiles(importer, run, ledger).await, &ledger.profiles());
-
-        // An alias also exports the opt-outs that it had before its merge, so it may have more.
-        let imported = reading::opt_outs(importer, run, ledger).await;
-        let expected = ledger.opt_outs();
-        let lost = expected.names().filter(|name| imported.get(name) == 0);
-        differences.extend(lost.map(|name| format!("it is lost that {name}")));
+        differences.extend(compare(&reading::opt_outs(importer, run, ledger).await, &ledger.opt_outs()));
         differences
     }
 

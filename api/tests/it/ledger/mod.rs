@@ -16,7 +16,7 @@ use proffer_fuzz::soak;
 use crate::node::PausedRuntime;
 use driver::Driver;
 use histories::{FEATURES, Feature, Step};
-pub use reading::labels_of;
+pub use reading::{all_items, labels_of};
 
 /// Experiment results and exports read all profiles, so a node must not collect too many.
 const HISTORIES_PER_NODE: usize = 100;

@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{NOTHING, Shop, names};
 use crate::decision_log;
+use crate::ledger::all_items;
 use crate::node::key_of;
 
 async fn status(shop: &Shop, method: &str, path: &str, body: Value) -> u16 {
@@ -461,4 +462,26 @@ async fn all_ids_of_a_person_act_alike_and_only_an_opt_in_lifts_an_opt_out() {
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alias_exports_only_the_opt_outs_that_its_person_still_has() {
+    let shop = Shop::open().await;
+    let of_offer = json!({"scope": "offer", "id": "a"});
+    for id in ["lead", "visitor:web:tablet"] {
+        shop.call("PATCH", &format!("profiles/{id}/preferences"), json!({"optOut": [{"scope": "all"}, of_offer]}))
+            .await;
+        shop.post("profiles/ann/merge", json!({"from": id})).await;
+    }
+    shop.call("PATCH", "profiles/ann/preferences", json!({"optIn": [{"scope": "all"}]})).await;
+
+    let lines = all_items(&shop.node, "opt-outs?").await;
+    let ids = |scope: &str| {
+        let of_scope = lines.iter().filter(|line| line["scope"] == scope);
+        BTreeSet::from_iter(of_scope.map(|line| line["customerId"].as_str().unwrap()))
+    };
+
+    // A device keeps its own opt-outs for its next user.
+    assert_eq!(ids("all"), ["visitor:web:tablet"].into());
+    assert_eq!(ids("offer"), ["ann", "lead", "visitor:web:tablet"].into());
 }

@@ -1,5 +1,7 @@
 //! Lists all opt-outs of a shard, and adds exported ones to a restored shard (docs/adr/0058).
 
+use bincode::{Decode, Encode};
+
 use crate::keys::{CustomerId, OptOut, TenantId};
 use crate::model::settings::quotas::Quotas;
 use crate::profile::apply::draft::Draft;
@@ -13,6 +15,17 @@ use crate::profile::store::access::ProfileId;
 use crate::profile::store::read_page;
 use crate::profile::store::shard::ShardState;
 use crate::time::Timestamp;
+
+/// An opt-out, and an id under which a shard stores it.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct StoredOptOut {
+    /// The id of the customer, visitor or alias.
+    pub customer: CustomerId,
+    /// The scope of the opt-out.
+    pub opt_out: OptOut,
+    /// True if an alias has the opt-out from before its merge, so that its person may have lifted it since.
+    pub may_be_lifted: bool,
+}
 
 impl Profile {
     /// Returns the profile's opt-outs. For an alias of a merged profile, returns the opt-outs to restore when it ends.
@@ -32,23 +45,28 @@ impl Profile {
 
 impl ShardState {
     /// Returns a tenant's opt-outs in one slot. Every table that holds opt-outs must be listed here.
-    fn opt_outs_in(&self, tenant: &TenantId, slot: Slot) -> impl Iterator<Item = (&str, OptOut)> {
+    fn opt_outs_in(&self, tenant: &TenantId, slot: Slot) -> impl Iterator<Item = StoredOptOut> {
         self.entries_in(tenant, slot).flat_map(|entry| {
             // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
             let ids = std::iter::once(&*entry.customer).chain(entry.profile.aliases().map(|id| &*id.0));
-            ids.flat_map(|id| entry.profile.own_opt_outs().iter().map(move |opt_out| (id, *opt_out)))
+            let has_left = matches!(entry.profile.away(), Some(Away { leaving: Leaving::Gone(..), .. }));
+            ids.flat_map(move |id| {
+                entry.profile.own_opt_outs().iter().map(move |&opt_out| {
+                    let customer = CustomerId::new(id);
+                    let may_be_lifted = has_left && !customer.is_visitor();
+                    StoredOptOut { customer, opt_out, may_be_lifted }
+                })
+            })
         })
     }
 
     /// Returns about `enough` opt-outs of a tenant, and the first slot that was not read.
-    pub fn opt_outs_of(&self, tenant: &TenantId, enough: usize) -> (Vec<(CustomerId, OptOut)>, Option<Slot>) {
-        read_page(self.used_slots(), enough, |slot| {
-            self.opt_outs_in(tenant, slot).map(|(customer, opt_out)| (CustomerId::new(customer), opt_out))
-        })
+    pub fn opt_outs_of(&self, tenant: &TenantId, enough: usize) -> (Vec<StoredOptOut>, Option<Slot>) {
+        read_page(self.used_slots(), enough, |slot| self.opt_outs_in(tenant, slot))
     }
 
-    /// Returns all opt-outs of a tenant, each with its id. An erased id appears as its hash. O(profiles).
-    pub fn all_opt_outs(&self, tenant: &TenantId) -> impl Iterator<Item = (&str, OptOut)> {
+    /// Returns all opt-outs of a tenant. An erased id appears as its hash. O(profiles).
+    pub fn all_opt_outs(&self, tenant: &TenantId) -> impl Iterator<Item = StoredOptOut> {
         self.used_slots().flat_map(|slot| self.opt_outs_in(tenant, slot))
     }
 

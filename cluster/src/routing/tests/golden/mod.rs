@@ -28,6 +28,7 @@ use proffer_engine::level::Level;
 use proffer_engine::model::rule::RuleType;
 use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::apply::erasures::Erasure;
+use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::command::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::trust::Trust;
@@ -477,7 +478,10 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
             vec![Erasure { digest: 9, at: Timestamp(1), tenant: tenant(), is_visitor: true }],
             None,
         )),
-        of_shard(ShardAnswer::OptOuts(vec![(CustomerId::new("c"), OptOut::All)], Some(Slot(7)))),
+        of_shard(ShardAnswer::OptOuts(
+            vec![StoredOptOut { customer: CustomerId::new("c"), opt_out: OptOut::All, may_be_lifted: true }],
+            Some(Slot(7)),
+        )),
         of_shard(ShardAnswer::Transfer(Box::default())),
         of_shard(ShardAnswer::Arriving(Some(Arriving::Received))),
         Err(Error::Partial {
