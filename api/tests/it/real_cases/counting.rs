@@ -244,3 +244,31 @@ async fn the_global_holdout_counts_the_purchase_of_any_offer() {
         1
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_export_shows_the_uses_that_a_new_cap_counts_from_the_history() {
+    let shop = Shop::open().await;
+    let view = json!({"customerId": "ann", "offerId": "A", "outcome": "impression"});
+    shop.put("settings", json!({"customerTimeZoneAttribute": "zone"})).await;
+    shop.put("profiles/ann", json!({"attributes": {"zone": "Pacific/Auckland"}})).await;
+    shop.put("offers/a", json!({"caps": []})).await;
+
+    // Ann's day began at 12:00 UTC.
+    shop.import(json!({"history": [{"customerId": "ann", "offerId": "A", "outcome": "impression", "timestamp": "2026-06-01T11:00:00Z"}]})).await;
+    shop.report("respond", view.clone()).await;
+
+    let cap = |key, per| json!({"key": key, "scope": "profile", "limit": 3, "per": per});
+    let caps = [cap("ever", json!("lifetime")), cap("daily", json!("day")), cap("recent", json!({"hours": 5}))];
+    shop.put("offers/a", json!({"caps": caps})).await;
+
+    let used = async || {
+        let caps = shop.get("profiles/ann/export").await["caps"].take();
+        let of = |key| caps.as_array().unwrap().iter().find(|cap| cap["key"] == key).map(|cap| cap["used"].clone());
+        json!(["ever", "daily", "recent"].map(of))
+    };
+    assert_eq!(used().await, json!([2, 1, 2]));
+
+    shop.report("respond", view).await;
+    assert_eq!(used().await, json!([3, 2, 3]));
+    assert!(names(&shop.simulate("ann").await).is_empty());
+}

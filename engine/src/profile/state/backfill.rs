@@ -45,6 +45,11 @@ impl Backfill {
         in_history.saturating_sub(profile.cap_confirmed(self.cap, window, now))
     }
 
+    /// Counts all confirmed uses in `window`: those in the cap's counter, and the earlier ones. O(history).
+    pub fn total(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
+        profile.cap_confirmed(self.cap, window, now) + self.uses(profile, window, now)
+    }
+
     fn impressions(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
         let kept = profile.exposures.iter().filter(|seen| {
             seen.offer == self.offer

@@ -145,9 +145,11 @@ pub(super) struct CapName<'a> {
 pub(super) struct Cap<'a> {
     #[serde(flatten)]
     pub(super) name: CapName<'a>,
+    /// The confirmed uses, including those that the cap counts from before it was added or changed.
     pub(super) used: u64,
     #[serde(flatten)]
     pub(super) period: Option<Period>,
+    /// For a rolling window: the times of the uses since the cap was added or changed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) used_at: Vec<String>,
 }

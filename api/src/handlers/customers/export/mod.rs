@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proffer_cluster::requests::{Found, ProfileView};
-use proffer_engine::calendar::iso;
+use proffer_engine::calendar::{Calendar, iso};
 use proffer_engine::catalog::outcomes::IMPRESSION;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::collections::{CollectByInsert, SortDyn};
@@ -18,16 +18,18 @@ use proffer_engine::keys::{CapKey, ChannelKey, Micros, OfferKey, OutcomeKey};
 use proffer_engine::model::code_pool::CodeState;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::settings::currency::Amount;
-use proffer_engine::primitives::counting::Window;
+use proffer_engine::primitives::counting::{Window, cap_window};
+use proffer_engine::profile::command::planning::counted_event;
 use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
 use proffer_engine::profile::ledger::event_log::EventFact;
 use proffer_engine::profile::ledger::fact_set::FactSet;
 use proffer_engine::profile::ledger::facts::{Fact, OrderFacts};
+use proffer_engine::profile::state::backfill::Backfill;
 use proffer_engine::profile::state::keyed::Keyed;
 use proffer_engine::profile::state::metrics::{Kept, Series, Tally};
 use proffer_engine::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Reservation, Used};
 use proffer_engine::profile::tallies::experiments::{ExperimentId, Participation};
-use proffer_engine::time::{Span, Timestamp};
+use proffer_engine::time::{CalendarFrame, Span, Timestamp};
 
 use self::document::{
     At, Cap, CapName, Count, CountScope, Decision, DecisionOutcome, Earlier, EntityIds, Experiment, Held, Key,
@@ -349,17 +351,53 @@ fn entry(at: Option<Timestamp>, span: Option<Span>, tally: &Tally) -> TallyEntry
     }
 }
 
-/// Returns the exposure counts per channel, per category and overall.
-fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) -> Vec<Count<'a>> {
-    let history = Profile {
-        exposures: profile.exposures.iter().copied().collect(),
-        interactions: profile.interactions.clone(),
-        ..Profile::default()
-    };
+/// Returns the periods of the customer's own time zone, or else of the tenant's.
+fn frame_of(catalog: &TenantCatalog, profile: &ProfileView, now: Timestamp) -> CalendarFrame {
+    let calendar = Calendar::of(catalog.settings());
+    let attribute = catalog.settings().zone_attribute();
 
+    let values = profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row));
+    let mut zones = values.filter(|(name, _)| Some(&**name) == attribute.as_deref());
+    zones.find_map(|(_, zone)| calendar.in_zone(zone.as_text()?)).unwrap_or(calendar).frame(now)
+}
+
+/// Returns the uses of profile caps. As in a decision, a cap also counts the history from before it was added.
+fn caps<'a>(names: &Names<'a>, history: &Profile, frame: &CalendarFrame, now: Timestamp) -> Vec<Cap<'a>> {
+    let catalog = names.catalog;
+    let Some(interactions) = history.interactions.as_deref() else { return Vec::new() };
+    let mut caps: BTreeMap<CapKey, Cap<'a>> =
+        interactions.cap_uses.iter().map(|of| (of.cap, names.cap_use(of))).collect_by_insert();
+
+    let seen = history.exposures.iter().map(|seen| seen.offer);
+    let answered = interactions.outcomes.iter().map(|outcome| outcome.offer);
+    let older = interactions.older.iter();
+    let older = older.filter_map(|(counted, _)| if let Counted::Offer(offer) = counted { Some(*offer) } else { None });
+    let offers: BTreeSet<OfferKey> = seen.chain(answered).chain(older).collect_by_insert();
+
+    for offer in offers {
+        for cap in catalog.caps(offer).iter().filter(|cap| cap.is_backfilled) {
+            let Some(count_on) = counted_event(catalog, cap) else { continue };
+            let CapDefinition { placement, return_on_refund, .. } = *cap;
+            let backfill = Backfill { cap: cap.cap, offer, placement, count_on, return_on_refund };
+            let window = cap_window(cap.per, cap.window, frame);
+            if backfill.uses(history, window, now) == 0 {
+                continue;
+            }
+
+            let name = CapName { cap_id: cap.cap.0, offer_id: names.offer(offer), key: Some(&cap.key) };
+            let period = if let Window::Calendar(span) = window { Some(period(span)) } else { None };
+            let used_at = caps.remove(&cap.cap).map(|counter| counter.used_at).unwrap_or_default();
+            caps.insert(cap.cap, Cap { name, used: backfill.total(history, window, now), period, used_at });
+        }
+    }
+    caps.into_values().collect()
+}
+
+/// Returns the exposure counts per channel, per category and overall.
+fn contact_counts<'a>(names: &Names<'a>, history: &Profile, now: Timestamp) -> Vec<Count<'a>> {
     let older =
-        profile.interactions.iter().flat_map(|interactions| interactions.older.iter().map(|(counted, _)| *counted));
-    let seen = profile.exposures.iter().flat_map(|seen| {
+        history.interactions.iter().flat_map(|interactions| interactions.older.iter().map(|(counted, _)| *counted));
+    let seen = history.exposures.iter().flat_map(|seen| {
         let channel = Some(seen.channel).filter(|channel| *channel != ChannelKey::NONE).map(Counted::Channel);
         channel.into_iter().chain(seen.category().map(Counted::Category))
     });
@@ -383,6 +421,12 @@ fn describe<'a>(
     let count = |(counted, times): &(Counted, u32)| Count { of: names.counted(*counted), times: u64::from(*times) };
     let mark = |hash: u64, offer_id, until| Mark { hash: format!("{hash:016x}"), offer_id, until: iso(until) };
 
+    let history = Profile {
+        exposures: profile.exposures.iter().copied().collect(),
+        interactions: Some(Box::new(interactions.clone())),
+        ..Profile::default()
+    };
+
     Export {
         customer_id,
         exported_at: iso(now),
@@ -391,7 +435,7 @@ fn describe<'a>(
         segments: &profile.segments,
         rows: rows(names.catalog, profile),
         opt_outs: interactions.opt_outs.iter().map(|opt_out| describe_opt_out(*opt_out, names.catalog)).collect(),
-        contact_counts: contact_counts(names, profile, now),
+        contact_counts: contact_counts(names, &history, now),
         exposures: profile.impressions().map(|(seen, value)| names.exposure(seen, value)).collect(),
         earlier_exposures: (!interactions.older.is_empty()).then(|| Earlier {
             until: iso(interactions.older_until),
@@ -418,7 +462,7 @@ fn describe<'a>(
             })
             .collect(),
         last_positive_outcomes: interactions.answered.iter().map(|(offer, at)| names.at(*offer, *at)).collect(),
-        caps: interactions.cap_uses.iter().map(|of| names.cap_use(of)).collect(),
+        caps: caps(names, &history, &frame_of(names.catalog, profile, now), now),
         reservations: interactions.reservations.iter().map(|held| names.reservation(held)).collect(),
         policy_holds: interactions
             .policy_holds
