@@ -98,8 +98,10 @@ impl Driver {
     /// Lowers the quota `factBytes`. From now on, the naive ledger gets only the calls that had room.
     pub async fn limit_facts(&mut self, bytes: u32) {
         let quotas = json!({"factBytes": bytes}).to_string();
-        let reply = self.node.call_as(Role::Operator, "PUT", "/cluster/tenants/default/quotas?wait=all", &quotas).await;
-        assert!(reply.status.is_success(), "{}", reply.json());
+        for node in self.nodes() {
+            let reply = node.call_as(Role::Operator, "PUT", "/cluster/tenants/default/quotas?wait=all", &quotas).await;
+            assert!(reply.status.is_success(), "{}", reply.json());
+        }
         self.refusals.get_or_insert(0);
     }
 

@@ -1,5 +1,7 @@
 //! An imported fact can be corrected or removed, and a later export replaces an earlier one (docs/adr/0079).
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::orders::{complete_order, export};
@@ -373,4 +375,44 @@ async fn a_later_export_keeps_the_records_that_have_aged_at_the_exporter() {
     old.report("events", json!({"customerId": "ann", "type": "buy", "value": 5})).await;
     new.import(json!({"history": export_at("2026-07-21T00:00:00Z", [&old, &new]).await})).await;
     assert_eq!(state(&new).await[0], state(&old).await[0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_profile_moves_once_and_still_gets_decisions() {
+    let old = shop().await;
+    let new = shop().await;
+    for shop in [&old, &new] {
+        shop.set_quotas(json!({"factBytes": 12_000})).await;
+        shop.put("settings", json!({"outcomeWindowDays": 1})).await;
+        shop.put("offers/a", json!({"caps": []})).await;
+    }
+
+    // After its outcome window, an impression takes far less room than its receipt.
+    let view = json!({"customerId": "ann", "offerId": "A", "outcome": "impression"});
+    for day in 2..22 {
+        for _ in 0..20 {
+            old.node.clock.advance(Duration::from_secs(1));
+            old.report("respond", view.clone()).await;
+        }
+        old.travel_to(&format!("2026-06-{day:02}T13:00:00Z"));
+    }
+
+    let first = export_at("2026-06-24T00:00:00Z", [&old, &new]).await;
+    for _ in 0..2 {
+        new.import(json!({"history": first})).await;
+        assert_eq!(state(&new).await, state(&old).await);
+    }
+    for shop in [&old, &new] {
+        assert_eq!(names(&shop.recommend("ann").await), ["A"]);
+    }
+
+    // Without receipts, only newer lines are known to be new.
+    old.report("respond", view).await;
+    let second = export_at("2026-06-25T00:00:00Z", [&old, &new]).await;
+    for line in [&second[0], &deleted(&first[0])] {
+        let reply = new.node.call("POST", "/api/v1/import", &json!({"history": [line]}).to_string()).await;
+        assert!(reply.status == 400 && reply.json().to_string().contains("factBytes"), "{}", reply.json());
+    }
+    changes(&new, second.last().unwrap()).await;
+    assert_eq!(state(&new).await, state(&old).await);
 }

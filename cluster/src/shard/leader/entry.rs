@@ -431,6 +431,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         Refusal::MemoryLow => Error::unavailable(refusal.to_string()),
         Refusal::ProfileTooLarge
         | Refusal::ImportExpired
+        | Refusal::ExportForgotten
         | Refusal::TooManyCodes
         | Refusal::Malformed(_)
         | Refusal::NotProposed

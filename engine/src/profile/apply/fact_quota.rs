@@ -28,11 +28,17 @@ pub(super) enum Write {
     Reversal,
     /// An outcome of a proposition with a reservation. If it were refused, a strict cap would give its unit out again.
     Reserved,
+    /// The lines of an export. They get all the room that their facts can have had at the exporter.
+    Move,
 }
 
 impl Write {
     fn of(op: &ShardOp, stored: Option<&Profile>) -> Self {
         if let ShardOp::Past(past) = op {
+            if past.records.iter().all(|record| record.position.is_some()) {
+                return Write::Move;
+            }
+
             let are_refunds = past.records.iter().all(|record| record.order.as_deref().is_some_and(Order::is_refund));
             return if are_refunds { Write::Reversal } else { Write::Import };
         }
@@ -67,7 +73,7 @@ impl Write {
             Write::Report => share,
             Write::KnownOrder if has_key => share + KNOWN_ORDER_BYTES,
             Write::Reversal if has_key => FACT_BYTES_WITH_REFUNDS,
-            Write::Reserved => FACT_BYTES_WITH_REFUNDS,
+            Write::Reserved | Write::Move => FACT_BYTES_WITH_REFUNDS,
             Write::KnownOrder | Write::Reversal => share + share / 4,
         }
     }
@@ -80,7 +86,7 @@ impl Write {
         match self {
             Write::Import | Write::Decision | Write::Report | Write::KnownOrder => share,
             Write::Reversal if !has_key => share + share / 4,
-            Write::Reversal | Write::Reserved => ERASED_ORDERS_PER_PROFILE,
+            Write::Reversal | Write::Reserved | Write::Move => ERASED_ORDERS_PER_PROFILE,
         }
     }
 }

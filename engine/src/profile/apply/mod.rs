@@ -202,6 +202,12 @@ pub enum Refusal {
         /// The slot of that profile.
         slot: Slot,
     },
+    /// A line may repeat or change an exported record whose receipt had no room.
+    #[error(
+        "this customer's history from an earlier export was too large under the quota factBytes to be replaced or \
+         changed; import only the lines that are newer than that export, or import everything into a new tenant"
+    )]
+    ExportForgotten,
 }
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the

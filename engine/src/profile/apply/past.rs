@@ -4,6 +4,7 @@ use crate::collections::SortDyn;
 use crate::keys::{CapKey, OfferKey, OutcomeKey};
 use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::Draft;
+use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::{Outcome, Refusal};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords};
 use crate::profile::ledger::event_log::EventFact;
@@ -56,9 +57,24 @@ impl<L: StateReader> Draft<'_, L> {
 
         if records > 0 || has_imports && stale.progress != Progress::None {
             profile.trim_history(self.now(), past.history_ms);
+            self.make_room_for_exports(&mut profile, past);
             self.store_profile(id, profile);
         }
         Ok(Outcome::Imported { records })
+    }
+
+    /// Drops the receipts of the command's exports if they crowd the profile. The facts alone had room at the exporter.
+    fn make_room_for_exports(&self, profile: &mut Profile, past: &PastRecords) {
+        if self.has_room(profile, Write::Import) {
+            return;
+        }
+
+        let numbered = past.records.iter().filter(|record| record.position.is_some());
+        let mut exports: Vec<Export> = numbered.filter_map(|record| record.export).collect();
+        exports.dedup_by(|one, other| one.is_same_reading(*other));
+        for export in exports {
+            profile.interactions.get_or_insert_default().forget_receipts(export, self.now());
+        }
     }
 
     /// Removes what the record replaces, and then counts it. Returns true if the profile has changed.
@@ -69,6 +85,9 @@ impl<L: StateReader> Draft<'_, L> {
         record: &PastRecord,
         stale: &mut Stale,
     ) -> Result<bool, Refusal> {
+        if profile.receipts_mut().is_forgotten_repeat(record, self.now())? {
+            return Ok(false);
+        }
         if record.is_deleted {
             return self.remove_record(profile, record.digest, stale);
         }
@@ -307,6 +326,24 @@ impl PastRecord {
 }
 
 impl Receipts {
+    /// Returns true for a known line of an export whose receipt was dropped for lack of room.
+    ///
+    /// # Errors
+    /// The line may repeat or change such a record, and only its receipt could tell.
+    fn is_forgotten_repeat(&self, record: &PastRecord, now: Timestamp) -> Result<bool, Refusal> {
+        let Some(export) = record.export else { return Ok(false) };
+        let readings = self.readings();
+        let position = record.position.as_ref();
+        let at = record.counts_at(now);
+        if !readings.may_have_forgotten(export, position, at) || self.get(record.digest).is_some() {
+            return Ok(false);
+        }
+
+        let is_known =
+            position.is_some_and(|position| readings.have_line(export, position)) || readings.replace(export, at);
+        if is_known && !record.is_deleted { Ok(true) } else { Err(Refusal::ExportForgotten) }
+    }
+
     /// Notes the line of an export. Returns false if a later export has replaced it.
     fn admit(&mut self, record: &PastRecord, export: Export, now: Timestamp, stale: &mut Stale) -> bool {
         if let Some(position) = &record.position {
@@ -379,6 +416,22 @@ impl InteractionHistory {
                 self.note_positive(offer, at);
             }
         }
+    }
+
+    /// Drops the receipts of one reading. Their counts stay. O(receipts).
+    fn forget_receipts(&mut self, export: Export, now: Timestamp) {
+        let is_meant = |effects: &mut Effects| effects.export.is_some_and(|own| own.is_same_reading(export));
+        let mut latest = None;
+        self.past_records.retain(|_, receipt| {
+            let Some(Effects { at, feeds, .. }) = receipt.effects.take_if(is_meant) else { return true };
+            for feed in feeds.iter().filter(|feed| feed.window.still_counts(at, now)) {
+                self.metrics.settle(feed, at);
+            }
+            latest = latest.max(Some(at));
+            false
+        });
+
+        self.past_records.readings_mut().forget(export, latest);
     }
 
     /// Reduces the receipts that are at least `age_ms` old to their hashes. Their counts stay. O(1) if there are none.

@@ -46,6 +46,8 @@ struct Reading {
     /// The kinds whose lines have all arrived. Empty once the reading is complete.
     kinds: Vec<u32>,
     is_complete: bool,
+    /// The time of the latest record whose receipt was dropped for lack of room.
+    forgotten_until: Option<Timestamp>,
 }
 
 /// The effect of a line on its reading.
@@ -61,6 +63,10 @@ pub(crate) enum Progress {
 }
 
 impl Export {
+    pub(crate) fn is_same_reading(self, other: Export) -> bool {
+        self.source == other.source && self.at == other.at
+    }
+
     /// Returns true if `later` is a later reading of the same profile.
     pub(crate) fn precedes(self, later: Export) -> bool {
         self.source == later.source && self.at < later.at
@@ -121,9 +127,33 @@ impl Readings {
         if reading.has(&(0..position.total)) {
             reading.is_complete = true;
             reading.kinds = Vec::new();
-            self.0.retain(|known| !is_earlier(known));
+            self.0.retain(|known| !is_earlier(known) || known.forgotten_until.is_some());
         }
         if has_earlier { Progress::Replacement } else { Progress::Line }
+    }
+
+    /// Returns true if this line of this reading has arrived before.
+    pub(crate) fn have_line(&self, export: Export, position: &ExportPosition) -> bool {
+        self.0.iter().any(|known| known.is_of(export) && known.has(&position.own_line()))
+    }
+
+    /// Notes that the reading's records up to the time `until` may have no receipt.
+    pub(crate) fn forget(&mut self, export: Export, until: Option<Timestamp>) {
+        for reading in self.0.iter_mut().filter(|known| known.is_of(export)) {
+            reading.forgotten_until = reading.forgotten_until.max(until);
+        }
+    }
+
+    /// Returns true if the profile may have the record of a line from the time `at`, although it has no receipt for it.
+    pub(crate) fn may_have_forgotten(&self, export: Export, position: Option<&ExportPosition>, at: Timestamp) -> bool {
+        let mut forgetful =
+            self.0.iter().filter(|known| known.source == export.source && Some(at) <= known.forgotten_until);
+        forgetful.any(|known| !known.is_of(export) || position.is_none_or(|position| known.has(&position.own_line())))
+    }
+
+    /// Returns true if a receipt was dropped for lack of room.
+    pub(crate) fn have_forgotten(&self) -> bool {
+        self.0.iter().any(|known| known.forgotten_until.is_some())
     }
 
     fn open(&mut self, export: Export, since: Timestamp) -> &mut Reading {
@@ -142,6 +172,7 @@ impl Readings {
             more.lines.iter().for_each(|lines| reading.add(lines.clone()));
             reading.kinds.extend(&more.kinds);
             reading.is_complete |= more.is_complete;
+            reading.forgotten_until = reading.forgotten_until.max(more.forgotten_until);
         }
     }
 

@@ -76,7 +76,7 @@ impl Receipt {
 
 impl Table {
     fn is_empty(&self) -> bool {
-        self.index.is_empty()
+        self.index.is_empty() && !self.readings.have_forgotten()
     }
 
     fn place_of(&self, digest: u64) -> Option<usize> {
