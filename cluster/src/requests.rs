@@ -267,6 +267,10 @@ pub enum Degraded {
     /// Concurrent decisions took the remaining budget three times in a row, so offers with global caps were left
     /// out.
     Contention,
+    /// The profile has no room for the decision, so a real call is refused. Only a dry run about one offer finds this.
+    NoRoom,
+    /// Like [`Degraded::NoRoom`], but only for the calls of web pages.
+    NoRoomForPages,
 }
 
 /// A decision with the cluster's metadata. In messages between nodes, a revision replaces the catalog view.

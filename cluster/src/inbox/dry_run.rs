@@ -8,18 +8,22 @@ use proffer_engine::decide::analysis::certificate::Missed;
 use proffer_engine::decide::analysis::comparisons::Comparison;
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
-use proffer_engine::decide::{Scratch, Situation, decide};
+use proffer_engine::decide::{Scratch, Situation, Taking, decide, enrollments_of, take_of};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::Learned;
 use proffer_engine::limits::EXPLANATION_BUDGETS;
-use proffer_engine::profile::apply::Outcome;
-use proffer_engine::profile::command::decision::{Decision, Explanation, Proposition};
+use proffer_engine::profile::apply::usage::{Allowance, Pressure};
+use proffer_engine::profile::apply::{Outcome, Refusal};
+use proffer_engine::profile::command::decision::{Decision, Explanation, Proposition, PropositionKind};
+use proffer_engine::profile::command::measuring::measure_take;
 use proffer_engine::profile::command::patch::{PackedValues, ProfilePatch};
-use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardCommand, ShardOp};
+use proffer_engine::profile::command::trust::{Caller, Trust};
+use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardCommand, ShardOp, Take};
 use proffer_engine::profile::state::view::{EscrowView, Instant as Moment};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
 use proffer_engine::profile::store::shard::ShardState;
+use proffer_engine::profile::tallies::evidence_rules::Provenance;
 use proffer_engine::snapshot::Binding;
 use proffer_engine::snapshot::models::AbsentFeatures;
 use proffer_engine::time::Timestamp;
@@ -28,10 +32,13 @@ use tokio::time::Instant;
 
 use crate::catalog::view::TenantView;
 use crate::inbox::planned::{Searched, offers_on_page};
-use crate::requests::{Call, Decided};
+use crate::requests::{Call, Decided, Degraded};
 use crate::types::error::Error;
 use crate::types::limits::COMPARED_OFFERS_MAX;
 use crate::types::metrics::{Stage, Times};
+
+/// The place of a command that is applied only to a copy of the state.
+const POSITION: Position = Position { leader: Leader { term: 0, replica: 0 }, index: 0 };
 
 /// A copy of everything that a decision reads. Of the shard's profiles, it includes only the customer's.
 #[derive(Clone, Debug)]
@@ -180,20 +187,67 @@ impl Inputs {
             customer,
             patch: Box::new(ProfilePatch { attributes: PackedValues::of(&attributes), ..Default::default() }),
         };
-        let position = Position { leader: Leader { term: 0, replica: 0 }, index: 0 };
-        let command = ShardCommand {
-            now: self.at.now,
-            leader: position.leader,
-            revision: self.view.revision,
-            op,
-            caller: Default::default(),
-        };
-        match self.overlay.apply(&self.state, position, &command) {
+        let command = self.command(op, Caller::default());
+        match self.overlay.apply(&self.state, POSITION, &command) {
             (_, Outcome::Refused(_)) => Err(Error::Invalid(
                 "the assumed attributes would exceed the profile's limits; send fewer or smaller attributes".to_owned(),
             )),
             _ => Ok(()),
         }
+    }
+
+    fn command(&self, op: ShardOp, caller: Caller) -> ShardCommand {
+        ShardCommand { now: self.at.now, leader: POSITION.leader, revision: self.view.revision, op, caller }
+    }
+
+    /// Returns the callers for whom the profile has no room for `decision`.
+    fn missing_room(&self, decision: &Decision) -> Option<Degraded> {
+        if self.is_too_full(decision, Trust::Key) {
+            return Some(Degraded::NoRoom);
+        }
+
+        let site = self.view.catalog.sites().iter().next()?;
+        self.is_too_full(decision, Trust::Token(site.key)).then_some(Degraded::NoRoomForPages)
+    }
+
+    /// Returns true if the quota `factBytes` would refuse `decision` to a caller with this `trust`.
+    fn is_too_full(&self, decision: &Decision, trust: Trust) -> bool {
+        let quotas = self.view.catalog.quotas();
+        let reader = self.overlay.view(&self.state);
+        let allowance = Allowance { quotas, slots: self.state.share().quota_slots(), pressure: Pressure::None };
+        let room = allowance.check_room_for_impression(reader, &self.profile_id(), trust, self.at.now);
+        let has_offer = decision.propositions.iter().any(|chosen| chosen.kind != PropositionKind::Fallback);
+        if has_offer && room == Err(Refusal::ProfileFull) {
+            return true;
+        }
+
+        // A profile that is just below its limit has no room for what the decision would write.
+        let Some(op) = self.write_of(decision) else { return false };
+        let command = self.command(op, Caller { trust, fact_bytes: Some(quotas.fact_bytes), ..Caller::default() });
+        let (_, outcome) = self.overlay.clone().apply(&self.state, POSITION, &command);
+        outcome == Outcome::Refused(Refusal::ProfileFull)
+    }
+
+    /// Returns the operation that a real call would propose for `decision`, if any.
+    fn write_of(&self, decision: &Decision) -> Option<ShardOp> {
+        let Inputs { view, request, at, .. } = self;
+        let reader = self.overlay.view(&self.state);
+        let subject = reader.subject(&self.profile_id());
+
+        let enrollments = enrollments_of(&view.snapshot, subject.profile, request, decision, at);
+        let taking = Taking {
+            decision: DecisionId(self.seed),
+            idempotency: None,
+            supersedes: None,
+            contended: false,
+            must_record: !enrollments.is_empty() || view.keeps_propositions && !decision.propositions.is_empty(),
+            page: None,
+            provenance: Provenance::default(),
+        };
+
+        let escrow = reader.escrow(view.number);
+        let take = take_of(&view.snapshot, subject, &mut Binding::new(), &escrow, request, decision, at, taking)?;
+        Some(measure_take(&view.catalog, subject.profile, Box::new(Take { enrollments, ..take }), at))
     }
 
     /// Performs a dry run, which reserves nothing. Records a trace if the call asks for one.
@@ -223,6 +277,7 @@ impl Inputs {
 
         let decided = Decided {
             comparisons: self.comparisons(&decision),
+            degraded: call.focus.and_then(|_| self.missing_room(&decision)),
             expires: vec![None; decision.propositions.len()],
             ..Decided::new(decision, DecisionId(self.seed), self.at.now, self.seed, self.view)
         };

@@ -224,6 +224,7 @@ fn write(
         budget_limited: decision.remarks.budget_limited,
         degraded: decided.degraded.map(|degraded| match degraded {
             Degraded::Contention => "contention",
+            Degraded::NoRoom | Degraded::NoRoomForPages => "room",
         }),
         excluded: !decided.excluded.is_empty(),
         withdrawn: words.withdrawn(decided),

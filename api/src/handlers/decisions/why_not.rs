@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use proffer_cluster::requests::{Call, Decided};
+use proffer_cluster::requests::{Call, Decided, Degraded};
 use proffer_engine::catalog::tables::table::Resolved;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::decide::request::{Explain, Request};
@@ -41,6 +41,10 @@ pub(super) const QUERY_PARAMETERS: [&str; 10] = [
 /// The cause and the remedy for an offer that has nothing to show.
 const NO_CREATIVE: &str =
     "The offer has no active creative for the channel or placement. Activate a draft creative, or add one.";
+
+/// The cause and the remedy for a customer who gets no decision.
+const NO_ROOM: &str = "The profile has no room for another decision under the quota factBytes. \
+     Check whether several people share this customer id, or wait until older history expires.";
 
 /// The explanation of why a customer does or does not get an offer.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
@@ -88,7 +92,11 @@ async fn answer(ctx: &RequestContext, request: Result<(Request, Recommend), Prob
     let at = instant(&body, &ctx.view, ctx.now());
     let page = body.page_key.as_ref().map(|key| PageKey::of(&key.0));
     let call = Call { dry_run: true, at, page, focus: Some(offer), ..Call::until(ctx.deadline) };
-    let decided = ctx.handle().decide_assuming(request, call, body.assumed()).await?;
+    let mut decided = ctx.handle().decide_assuming(request, call, body.assumed()).await?;
+    let is_chosen = decided.decision.propositions.iter().any(|chosen| chosen.offer == offer);
+    if decided.degraded == Some(Degraded::NoRoom) {
+        decided.decision.propositions.clear();
+    }
 
     let mut warnings = warnings::of_decision(ctx, &decided).await;
     if warnings.is_empty()
@@ -99,7 +107,7 @@ async fn answer(ctx: &RequestContext, request: Result<(Request, Recommend), Prob
             .push("a rule excludes a customer who has no profile; check the spelling of the customer's id".to_owned());
     }
 
-    Ok(write(&decided, &body, offer, warnings))
+    Ok(write(&decided, &body, (offer, is_chosen), warnings))
 }
 
 /// Builds the decision request that the query parameters describe.
@@ -148,7 +156,12 @@ fn of_query(problem: Problem) -> Problem {
     })
 }
 
-fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<String>) -> axum::response::Response {
+fn write(
+    decided: &Decided,
+    body: &Recommend,
+    (offer, is_chosen): (OfferKey, bool),
+    warnings: Vec<String>,
+) -> axum::response::Response {
     let decision = &decided.decision;
     let catalog = &*decided.view.catalog;
     let words = Words { catalog, compact: false };
@@ -161,9 +174,19 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
     let decisions: Vec<Entry<'_>> = decisions.collect();
 
     let removed = words.removed(decided).pop().or_else(|| {
-        let (stage, detail) = default_reason(decision, catalog.offers().get(offer).map(|row| &row.body), offer);
+        let (stage, detail) = match is_chosen && decisions.is_empty() {
+            true => ("room", "the offer would have been proposed, but the profile is full"),
+            false => default_reason(decision, catalog.offers().get(offer).map(|row| &row.body), offer),
+        };
         words.with_reason(offer, stage, Cow::Borrowed(detail))
     });
+
+    let mut summary = summary(decided, &body.customer_id.0, offer, removed.as_ref());
+    match decided.degraded {
+        Some(Degraded::NoRoom) => summary.push(NO_ROOM.to_owned()),
+        Some(Degraded::NoRoomForPages) => summary.push(format!("Web pages get only fallback offers. {NO_ROOM}")),
+        Some(Degraded::Contention) | None => {}
+    }
 
     let flow = decision.flow.key.and_then(|key| catalog.flows().get(key));
     let answer = WhyNot {
@@ -173,7 +196,7 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
         decision_flow_version: decision.flow.version,
         proposed: !decisions.is_empty(),
         at: decided.view.snapshot.calendar().format(decided.at),
-        summary: summary(decided, &body.customer_id.0, offer, removed.as_ref()),
+        summary,
         warnings,
         removed: removed.filter(|_| decisions.is_empty()),
         decisions,

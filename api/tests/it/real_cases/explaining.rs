@@ -125,3 +125,48 @@ async fn why_not_says_that_a_fallback_offer_is_stopped() {
         assert_eq!(shop.get("why-not?customerId=ann&offerId=F").await["removed"]["stage"], stage);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn why_not_names_a_full_profile_exactly_if_it_gets_no_decision() {
+    for caps in [json!([]), json!([{"scope": "profile", "limit": 1000}])] {
+        let shop = Shop::open().await;
+        shop.put("offers/a", json!({"caps": caps})).await;
+        shop.set_quotas(json!({"factBytes": 1_000})).await;
+
+        loop {
+            let why = shop.get("why-not?customerId=ann&offerId=A").await;
+            let reply = shop.node.call("POST", "/api/v1/recommend", r#"{"customerId": "ann"}"#).await;
+            assert_eq!(why["proposed"], reply.status.is_success(), "{why}");
+
+            if reply.status == 409 {
+                assert_eq!(why["removed"]["stage"], "room");
+                assert!(why["summary"].to_string().contains("factBytes"), "{why}");
+                break;
+            }
+
+            // The reservations of the capped offer fill the profile without any outcome.
+            if caps == json!([]) {
+                shop.show(&reply.json()).await;
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn why_not_says_that_a_profile_is_too_full_for_pages() {
+    let shop = Shop::open().await;
+    shop.activity().await;
+    shop.post("sites", json!({"name": "Web", "kind": "proffer", "siteKey": "web", "slots": [{"activityId": "Start"}]}))
+        .await;
+    shop.set_quotas(json!({"factBytes": 1_000})).await;
+
+    for is_full in [false, true] {
+        let why = shop.get("why-not?customerId=ann&offerId=A").await;
+        assert_eq!(why["proposed"], true);
+        assert_eq!(why["summary"].to_string().contains("factBytes"), is_full, "{why}");
+
+        for _ in 0..5 {
+            shop.report("respond", json!({"customerId": "ann", "offerId": "A", "outcome": "impression"})).await;
+        }
+    }
+}
