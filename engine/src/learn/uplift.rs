@@ -469,8 +469,8 @@ mod tests {
             |(shard, named, offer, stratum, control, converted)| {
                 let place = StratumKey { model: named.then_some(ModelKey(7)), offer: OfferKey(offer), stratum };
                 let phase = Phase(5_000 - 1_000 * shard as u16);
-                let (source, day) = Default::default();
-                (shard, Contribution { place, control, phase, source, day, converted })
+                let (source, day, origin) = Default::default();
+                (shard, Contribution { place, control, phase, source, day, converted, origin, former_origin: None })
             },
         );
         prop::collection::vec(one, 0..60)

@@ -165,7 +165,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         let offer = report.claim.map(|claim| claim.shown.offer);
         let outcome = report.claim.map_or(CONVERSION, |claim| claim.outcome);
-        let converted = history.experiments.convert(&after.experiments, offer, outcome, at);
+        let converted = history.experiments.convert(&after.experiments, offer, outcome, self.origin(), at);
         self.tally(&id.tenant, converted.into_iter().map(TallyUpdate::Contribution));
     }
 

@@ -12,7 +12,7 @@ use crate::model::settings::DroppedDays;
 use crate::profile::records::Origin;
 
 /// The `droppedReports` of a tenant's settings and of its sites.
-#[derive(Clone, Debug, Default, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Drops {
     of_tenant: Vec<DroppedDays>,
     of_sites: BTreeMap<SiteRowKey, Vec<DroppedDays>>,

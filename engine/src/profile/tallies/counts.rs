@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 
 use crate::keys::{CategoryKey, OfferKey};
+use crate::profile::records::Origin;
+use crate::profile::records::dropped::Drops;
 use crate::profile::tallies::evidence::Tally;
 use crate::profile::tallies::receptions::Reception;
 use crate::profile::tallies::strata::{Cohorts, StratumKey};
@@ -38,6 +40,8 @@ pub struct Counts {
     pub categories: BTreeMap<CategoryKey, Tally>,
     /// The uplift counters, by model, offer and stratum.
     pub strata: BTreeMap<StratumKey, Cohorts>,
+    /// The conversions that `strata` lacks, by origin, so that their days can be dropped. Empty in a weighted sum.
+    pub(crate) conversions: BTreeMap<(StratumKey, Origin), Cohorts>,
     /// The tallies for online learners and calibration, by model, offer and feature groups.
     pub receptions: BTreeMap<Reception, Tally>,
 }
@@ -51,24 +55,52 @@ pub(crate) fn add_at<K: Ord + Copy, C: Counter>(map: &mut BTreeMap<K, C>, key: K
     }
 }
 
+fn add<K: Ord + Copy, C: Counter>(own: &mut BTreeMap<K, C>, more: &BTreeMap<K, C>, times: i64) {
+    more.iter().for_each(|(key, counter)| add_at(own, *key, *counter, times));
+}
+
 impl Counts {
-    /// Adds `other` multiplied by `times`, which may be negative. O(entries of `other` · log).
-    pub(crate) fn add_times(&mut self, other: &Counts, times: i64) {
-        fn add<K: Ord + Copy, C: Counter>(own: &mut BTreeMap<K, C>, more: &BTreeMap<K, C>, times: i64) {
-            more.iter().for_each(|(key, counter)| add_at(own, *key, *counter, times));
+    /// Adds the counts of another period. O(entries of `other` · log).
+    pub(crate) fn add(&mut self, other: &Counts) {
+        self.add_sums(other, 1);
+        add(&mut self.conversions, &other.conversions, 1);
+    }
+
+    /// Adds a `period` to this weighted sum, without the conversions that `drops` covers. `weight` may be negative.
+    pub(crate) fn add_weighted(&mut self, period: &Counts, weight: i64, drops: &Drops) {
+        if weight == 0 {
+            return;
         }
-        if times != 0 {
-            self.all.add_times(other.all, times);
-            add(&mut self.offers, &other.offers, times);
-            add(&mut self.categories, &other.categories, times);
-            add(&mut self.strata, &other.strata, times);
-            add(&mut self.receptions, &other.receptions, times);
+
+        self.add_sums(period, weight);
+        for ((place, _), cohorts) in period.conversions.iter().filter(|((_, origin), _)| !drops.covers(*origin)) {
+            add_at(&mut self.strata, *place, *cohorts, weight);
         }
+    }
+
+    fn add_sums(&mut self, other: &Counts, times: i64) {
+        self.all.add_times(other.all, times);
+        add(&mut self.offers, &other.offers, times);
+        add(&mut self.categories, &other.categories, times);
+        add(&mut self.strata, &other.strata, times);
+        add(&mut self.receptions, &other.receptions, times);
+    }
+
+    /// Drops the origins of the conversions that `drops` does not cover, to save room.
+    pub(crate) fn forget_origins(&mut self, drops: &Drops) {
+        for ((place, _), cohorts) in self.conversions.extract_if(.., |(_, origin), _| !drops.covers(*origin)) {
+            add_at(&mut self.strata, place, cohorts, 1);
+        }
+    }
+
+    /// Returns the keys of the uplift counters, some of them several times.
+    pub(crate) fn places(&self) -> impl Iterator<Item = StratumKey> {
+        self.strata.keys().copied().chain(self.conversions.keys().map(|(place, _)| *place))
     }
 
     /// Returns the number of entries in the maps.
     pub(crate) fn entries(&self) -> usize {
-        self.offers.len() + self.categories.len() + self.strata.len() + self.receptions.len()
+        self.offers.len() + self.categories.len() + self.strata.len() + self.conversions.len() + self.receptions.len()
     }
 
     /// Splits the counts into one or more parts that add up to the whole, with at most `most` entries in each map.
@@ -76,6 +108,7 @@ impl Counts {
         let mut offers = self.offers.iter();
         let mut categories = self.categories.iter();
         let mut strata = self.strata.iter();
+        let mut conversions = self.conversions.iter();
         let mut receptions = self.receptions.iter();
         let mut all = Some(self.all);
         std::iter::from_fn(move || {
@@ -85,6 +118,7 @@ impl Counts {
                 offers: offers.by_ref().take(most).map(|(key, tally)| (*key, *tally)).collect(),
                 categories: categories.by_ref().take(most).map(|(key, tally)| (*key, *tally)).collect(),
                 strata: strata.by_ref().take(most).map(|(key, cohorts)| (*key, *cohorts)).collect(),
+                conversions: conversions.by_ref().take(most).map(|(key, cohorts)| (*key, *cohorts)).collect(),
                 receptions: receptions.by_ref().take(most).map(|(key, tally)| (*key, *tally)).collect(),
             };
             (is_first || part.entries() > 0).then_some(part)

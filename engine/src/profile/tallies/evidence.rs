@@ -7,11 +7,13 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::catalog::TenantCatalog;
+use crate::collections::CollectByInsert;
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{
     EVIDENCE_COUNTERS_MAX, EVIDENCE_FORGOTTEN_MAX, EVIDENCE_SINGLE_DAYS, EVIDENCE_SINGLE_DAYS_MIN, EVIDENCE_SLACK,
     STRATA_PER_TENANT,
 };
+use crate::profile::records::Origin;
 use crate::profile::tallies::counts::{Counter, Counts, add_at};
 use crate::profile::tallies::evidence_rules::{Rules, Source};
 use crate::profile::tallies::receptions::{FeatureBins, Receptions};
@@ -147,10 +149,37 @@ impl Evidence {
     pub fn try_out(&mut self, seen: &Contribution) {
         let room = if seen.converted { STRATA_PER_TENANT / 2 } else { STRATA_PER_TENANT };
         let has_room = self.strata.contains(&seen.place) || self.strata.len() < room;
-        if let Some(period) = self.period_for(seen.source, seen.day).filter(|_| has_room) {
-            self.strata.insert(seen.place);
+        let Some(period) = self.period_for(seen.source, seen.day).filter(|_| has_room) else { return };
+
+        if let Some(former) = seen.former_origin {
+            // Another shard may have counted the conversion, which then stays there.
+            let counted = self.periods.get(&period).and_then(|counts| counts.conversions.get(&(seen.place, former)));
+            let arm = counted.map(|cohorts| if seen.control { cohorts.control } else { cohorts.treated });
+            if arm.is_none_or(|arm| arm.converted == 0) {
+                return;
+            }
+            self.count_conversion(period, seen, former, -1);
+        }
+
+        self.strata.insert(seen.place);
+        if seen.converted {
+            self.count_conversion(period, seen, seen.origin, 1);
+        } else {
             self.count(period, |counts, times| add_at(&mut counts.strata, seen.place, seen.cohorts(), times));
         }
+    }
+
+    /// Adds a conversion of this `origin` to its period and to the weighted sum. A `sign` of -1 removes it.
+    fn count_conversion(&mut self, period: Period, seen: &Contribution, origin: Origin, sign: i64) {
+        let counts = Arc::make_mut(self.periods.entry(period).or_default());
+        add_at(&mut counts.conversions, (seen.place, origin), seen.cohorts(), sign);
+
+        let rules = &self.head.rules;
+        if !rules.dropped_reports.covers(origin) {
+            let times = sign * i64::from(period.weight(rules));
+            add_at(&mut Arc::make_mut(&mut self.weighted).strata, seen.place, seen.cohorts(), times);
+        }
+        self.head.changes += 1;
     }
 
     /// Returns the period that contains `day`, or a new period for that day. Returns `None` if the day has expired.
@@ -215,15 +244,20 @@ impl Evidence {
 
     fn reweigh(&mut self, rules: &Rules, today: Day) {
         let before = self.periods.len();
+        let old = &self.head.rules;
+        let has_other_drops = old.dropped_reports != rules.dropped_reports;
         self.periods.retain(|period, counts| {
             let is_kept = today.since(period.last()) < rules.days;
             let weight = if is_kept { period.weight(rules) } else { 0 };
-            let change = i64::from(weight) - i64::from(period.weight(&self.head.rules));
-            Arc::make_mut(&mut self.weighted).add_times(counts, change);
+            if weight != period.weight(old) || has_other_drops {
+                let weighted = Arc::make_mut(&mut self.weighted);
+                weighted.add_weighted(counts, -i64::from(period.weight(old)), &old.dropped_reports);
+                weighted.add_weighted(counts, weight.into(), &rules.dropped_reports);
+            }
             is_kept
         });
         if self.periods.len() < before {
-            self.strata.retain(|place| self.periods.values().any(|counts| counts.strata.contains_key(place)));
+            self.strata = self.periods.values().flat_map(|counts| counts.places()).collect_by_insert();
         }
         (self.head.rules, self.head.aged_on) = (rules.clone(), today);
     }
@@ -234,11 +268,15 @@ impl Evidence {
         let is_crowded = self.periods.values().map(|counts| counts.entries()).sum::<usize>() > EVIDENCE_COUNTERS_MAX;
         let single_days = if is_crowded { EVIDENCE_SINGLE_DAYS_MIN } else { EVIDENCE_SINGLE_DAYS };
         let mut months = BTreeMap::<_, (Period, Arc<Counts>)>::new();
-        for (period, counts) in self.periods.extract_if(.., |period, _| today.since(period.first) >= single_days) {
+        for (period, mut counts) in self.periods.extract_if(.., |period, _| today.since(period.first) >= single_days) {
+            if is_crowded && !counts.conversions.is_empty() {
+                Arc::make_mut(&mut counts).forget_origins(&self.head.rules.dropped_reports);
+            }
+
             let key = (period.source, period.first.date().first_of_month(), period.is_dropped(&self.head.rules));
             if let Some((month, sum)) = months.get_mut(&key) {
                 month.days |= period.days << period.first.since(month.first);
-                Arc::make_mut(sum).add_times(&counts, 1);
+                Arc::make_mut(sum).add(&counts);
             } else {
                 months.insert(key, (period, counts));
             }
@@ -301,9 +339,11 @@ impl Evidence {
 
     /// Adds `part`, a portion of the counts of `period` that was read from a saved shard, to the evidence being loaded.
     pub(crate) fn restore(&mut self, period: Period, part: &Counts) {
-        Arc::make_mut(self.periods.entry(period).or_default()).add_times(part, 1);
-        Arc::make_mut(&mut self.weighted).add_times(part, period.weight(&self.head.rules).into());
-        self.strata.extend(part.strata.keys());
+        Arc::make_mut(self.periods.entry(period).or_default()).add(part);
+        self.strata.extend(part.places());
+
+        let rules = &self.head.rules;
+        Arc::make_mut(&mut self.weighted).add_weighted(part, period.weight(rules).into(), &rules.dropped_reports);
     }
 }
 
@@ -340,7 +380,17 @@ mod tests {
 
     fn joined(day: u16, offer: u32, converted: bool) -> Contribution {
         let place = StratumKey { model: None, offer: OfferKey(offer), stratum: 0 };
-        Contribution { place, control: false, phase: Phase(7), source: Source::Known, day: Day(day), converted }
+        let origin = Origin { day: Day(day), ..Origin::default() };
+        Contribution {
+            place,
+            control: false,
+            phase: Phase(7),
+            source: Source::Known,
+            day: Day(day),
+            converted,
+            origin,
+            former_origin: None,
+        }
     }
 
     fn dropping(from: u16, to: u16) -> Rules {

@@ -10,6 +10,7 @@ use crate::keys::SiteRowKey;
 use crate::limits::EVIDENCE_DAYS_DEFAULT;
 use crate::model::settings::DayRange;
 use crate::profile::command::trust::Trust;
+use crate::profile::records::dropped::Drops;
 use crate::time::Day;
 
 /// The weight of evidence that counts in full. Weights are in hundredths.
@@ -62,11 +63,19 @@ pub struct Rules {
     pub(crate) sites: BTreeMap<SiteRowKey, (u8, Vec<DayRange>)>,
     /// The next unused site key. An unlisted site with a lower key was deleted; any other is newer than these rules.
     pub(crate) next_site: SiteRowKey,
+    /// The days whose conversions uplift leaves out, as reports do.
+    pub(crate) dropped_reports: Drops,
 }
 
 impl Default for Rules {
     fn default() -> Self {
-        Rules { days: EVIDENCE_DAYS_DEFAULT, dropped: Vec::new(), sites: BTreeMap::new(), next_site: SiteRowKey(0) }
+        Rules {
+            days: EVIDENCE_DAYS_DEFAULT,
+            dropped: Vec::new(),
+            sites: BTreeMap::new(),
+            next_site: SiteRowKey(0),
+            dropped_reports: Drops::default(),
+        }
     }
 }
 
@@ -82,6 +91,7 @@ impl Rules {
             dropped: catalog.settings().dropped_evidence.clone(),
             sites: sites.collect_by_insert(),
             next_site: catalog.sites().next_key().unwrap_or(SiteRowKey(u32::MAX)),
+            dropped_reports: Drops::of(catalog),
         }
     }
 

@@ -101,6 +101,8 @@ pub struct Opened {
     pub first: bool,
     /// True if the window counts for an uplift model, and the outcome that the model measures has not occurred yet.
     pub awaited: bool,
+    /// The origin under which uplift counts that outcome; unknown until it occurs.
+    pub converted_by: PackedOrigin,
     /// Time when the offer was first proposed or withheld.
     pub at: Timestamp,
 }
@@ -224,13 +226,37 @@ impl Participation {
         self.window(offer, now).is_some_and(|window| window.first)
     }
 
-    /// Returns what the customer adds to the uplift counters of their stratum for the offer of `window`; `None` if the
-    /// customer has no stratum.
-    fn contribution(&self, window: &Opened, converted: bool) -> Option<Contribution> {
+    /// Returns what the customer's enrollment adds to the uplift counters of their stratum for the offer of `window`;
+    /// `None` if the customer has no stratum.
+    fn contribution(&self, window: &Opened) -> Option<Contribution> {
         let Stratum { model, number, .. } = self.stratum?;
         let place = StratumKey { model, offer: window.offer, stratum: number };
         let Participation { control, phase, source, .. } = *self;
-        Some(Contribution { place, control, phase, source, day: Day::of(window.at), converted })
+        let day = Day::of(window.at);
+        Some(Contribution {
+            place,
+            control,
+            phase,
+            source,
+            day,
+            converted: false,
+            origin: Origin::default(),
+            former_origin: None,
+        })
+    }
+
+    /// Counts the first conversion in the window at `place` for uplift. A more trusted source's report takes it over.
+    fn convert(&mut self, place: usize, origin: Origin) -> Option<Contribution> {
+        let window = &mut self.windows[place];
+        let former_origin = window.converted_by.get();
+        if !window.awaited && former_origin.is_none_or(|former| former.source <= origin.source) {
+            return None;
+        }
+
+        window.awaited = false;
+        window.converted_by = PackedOrigin::new(origin);
+        let enrolled = self.contribution(&self.windows[place])?;
+        Some(Contribution { converted: true, origin, former_origin, ..enrolled })
     }
 
     /// Returns the participation without the outcomes whose origin `is_dropped`.
@@ -286,7 +312,8 @@ impl Participation {
         self.note_moves(later.control, &later.sides);
         for window in later.windows {
             if let Err(place) = self.windows.binary_search_by_key(&window.offer, |known| known.offer) {
-                self.windows.insert(place, Opened { first: false, awaited: false, ..window });
+                let converted_by = PackedOrigin::UNKNOWN;
+                self.windows.insert(place, Opened { first: false, awaited: false, converted_by, ..window });
             }
         }
         later.reactions.into_iter().for_each(|heard| self.hear(heard));
@@ -396,8 +423,9 @@ impl Experiments {
         for offer in offers {
             match part.windows.binary_search_by_key(offer, |window| window.offer) {
                 Err(place) if room > 0 => {
-                    part.windows.insert(place, Opened { offer: *offer, days, first, awaited, at: now });
-                    joined.extend(part.contribution(&part.windows[place], false).filter(|_| awaited));
+                    let converted_by = PackedOrigin::UNKNOWN;
+                    part.windows.insert(place, Opened { offer: *offer, days, first, awaited, converted_by, at: now });
+                    joined.extend(part.contribution(&part.windows[place]).filter(|_| awaited));
                     room -= 1;
                 }
                 Ok(_) | Err(_) => {}
@@ -441,11 +469,9 @@ impl Experiments {
                 continue;
             }
             if let Some(place) = place
-                && part.windows[place].awaited
                 && part.stratum.is_some_and(|stratum| stratum.outcome == outcome)
             {
-                part.windows[place].awaited = false;
-                converted.extend(part.contribution(&part.windows[place], true));
+                converted.extend(part.convert(place, origin));
             }
             part.hear(Reaction { offer, outcome, origin: PackedOrigin::new(origin), positive, times: 1, value });
         }
@@ -464,6 +490,7 @@ impl Experiments {
         experiments: &[ExperimentId],
         offer: Option<OfferKey>,
         outcome: OutcomeKey,
+        origin: Origin,
         at: Timestamp,
     ) -> Vec<Contribution> {
         let mut converted = Vec::new();
@@ -471,9 +498,8 @@ impl Experiments {
         for part in measuring.filter(|part| experiments.contains(&part.experiment)) {
             for place in 0..part.windows.len() {
                 let window = part.windows[place];
-                if window.awaited && window.holds(at) && offer.is_none_or(|offer| offer == window.offer) {
-                    part.windows[place].awaited = false;
-                    converted.extend(part.contribution(&window, true));
+                if window.holds(at) && offer.is_none_or(|offer| offer == window.offer) {
+                    converted.extend(part.convert(place, origin));
                 }
             }
         }

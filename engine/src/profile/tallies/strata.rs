@@ -4,6 +4,7 @@
 use bincode::{Decode, Encode};
 
 use crate::keys::{ModelKey, OfferKey, OutcomeKey};
+use crate::profile::records::Origin;
 use crate::profile::tallies::counts::Counter;
 use crate::profile::tallies::evidence_rules::Source;
 use crate::profile::tallies::phases::Phase;
@@ -71,6 +72,10 @@ pub struct Contribution {
     pub day: Day,
     /// True if the customer converted; false if the customer was just enrolled.
     pub converted: bool,
+    /// The source and the day of the report of a conversion.
+    pub origin: Origin,
+    /// The origin under which the conversion has counted so far, if a more trusted source has reported it now.
+    pub former_origin: Option<Origin>,
 }
 
 impl Cohort {

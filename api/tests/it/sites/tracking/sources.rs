@@ -226,3 +226,49 @@ async fn only_an_admin_drops_days_with_an_audit_entry_and_no_deletion_brings_the
     assert_eq!(of_server.pointers(), ["/droppedReports/0/source"]);
     assert_eq!(shop.node.call("DELETE", "/api/v1/sites/Web?force=true", "").await.status, 409);
 }
+
+#[tokio::test(start_paused = true)]
+async fn uplift_leaves_out_the_conversions_of_dropped_days() {
+    let shop = Shop::tracking(json!([])).await;
+    let nodes = json!([{"id": "all", "type": "inventory", "phase": 1, "position": 0, "config": {}}]);
+    let flow =
+        json!({"version": 2, "nodes": nodes, "flowConfig": {"experiment": {"enabled": true, "holdoutPercent": 0}}});
+    shop.node.create("decision-flows", &json!({"key": "test", "name": "Test", "draftConfig": flow}).to_string()).await;
+    shop.node.ok("POST", "/api/v1/decision-flows/publish", r#"{"id": "test"}"#).await;
+    let model = shop.node.create("algorithm-models", r#"{"name": "plain", "modelType": "thompson_bandit"}"#).await;
+
+    let decide = async |customer: &str| {
+        let body = json!({"customerId": customer, "decisionFlowKey": "test", "limit": 1});
+        shop.node.ok("POST", "/api/v1/recommend", &body.to_string()).await["decisions"][0]["offerId"].take()
+    };
+    for customer in ["visitor:web:forged", "visitor:web:confirmed"] {
+        decide(customer).await;
+    }
+    let offer = decide("ann").await;
+
+    // The conversions come a day after the enrollments.
+    shop.node.clock.advance(Duration::from_hours(24));
+    shop.visitor_buys("forged", 100).await;
+    shop.visitor_buys("confirmed", 1).await;
+    let confirmation = track("visitor:web:confirmed", "Order Completed", json!({"order_id": "confirmed", "total": 1}));
+    assert_eq!(shop.as_server(&[confirmation]).await, ALL_ACCEPTED);
+    let conversion = json!({"customerId": "ann", "offerId": offer, "outcome": "conversion", "idempotencyKey": "1"});
+    shop.node.ok("POST", "/api/v1/respond", &conversion.to_string()).await;
+
+    let check = async || {
+        let day = |source| json!([{"from": "2026-06-02", "to": "2026-06-02", "source": source}]);
+        for (days, converted) in [(day("anonymous"), 2), (day("server"), 1), (json!([]), 3)] {
+            shop.node.ok("PUT", "/api/v1/settings?wait=all", &json!({"droppedReports": days}).to_string()).await;
+            tokio::time::sleep(Duration::from_secs(3)).await;
+
+            let uplift = shop.node.ok("GET", &format!("/api/v1/algorithm-models/{model}/uplift"), "").await;
+            let arm = &uplift["overall"]["treatment"];
+            assert_eq!([&arm["customers"], &arm["converted"]], [3, converted], "{days}");
+        }
+    };
+    check().await;
+
+    // By now the evidence is summed by month.
+    shop.node.clock.advance(Duration::from_hours(24 * 60));
+    check().await;
+}
