@@ -32,7 +32,7 @@ pub struct TenantView {
     /// The catalog, compiled for deciding.
     pub snapshot: Arc<Snapshot>,
     /// True if the settings ask for it, or if a site lists shop events, which name no decision.
-    pub(crate) keeps_propositions: bool,
+    pub keeps_propositions: bool,
 }
 
 impl TenantView {

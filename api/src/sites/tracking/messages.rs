@@ -94,29 +94,38 @@ impl Sender<'_> {
         }
 
         let failed: BTreeSet<usize> = failures.iter().map(|(index, _)| *index).collect();
-        let mut refunds = Vec::new();
+        let mut checks = Vec::new();
         for (index, message) in messages.iter().enumerate() {
-            let is_refund = ShopEvent::of(message.name()).is_some_and(ShopEvent::is_refund);
-            if is_refund && self.page.is_none() && !failed.contains(&index) {
-                refunds.push(self.report_if_waiting(message));
+            if self.page.is_none() && !failed.contains(&index) && self.may_wait(message) {
+                checks.push(self.report_if_waiting(message));
             }
         }
 
         let mut waiting = Vec::new();
-        while !refunds.is_empty() {
-            let next = refunds.split_off(refunds.len().saturating_sub(TRACKING_PERSONS_AT_ONCE));
+        while !checks.is_empty() {
+            let next = checks.split_off(checks.len().saturating_sub(TRACKING_PERSONS_AT_ONCE));
             waiting.extend(join_all(next).await.into_iter().flatten());
         }
         Ok(json_ok(&TrackingResponse { success: true, rejected, waiting }))
     }
 
-    /// Logs a refund whose order is still unknown or was erased, because the SDKs show no answers.
-    async fn report_if_waiting(self, refund: &Message) -> Option<Rejected> {
-        let person = self.subject(refund).ok()?;
-        let order = refund.json.at("properties").at("order_id").as_id()?;
-        let missing = orders::MissingOrder::find(self.ctx, &person.customer, &order).await.ok()??;
+    /// Returns true for a refund, and for an order that lists an offer whose propositions are not kept.
+    fn may_wait(self, message: &Message) -> bool {
+        ShopEvent::of(message.name()).is_some_and(ShopEvent::is_refund) || !self.unkept_offers(message).is_empty()
+    }
 
-        Some(self.reject(refund, &Problem::invalid("/orderId", missing.warning())).await)
+    /// Logs a message that is stored but does not count yet, because the SDKs show no answers.
+    async fn report_if_waiting(self, message: &Message) -> Option<Rejected> {
+        let person = self.subject(message).ok()?;
+        let order = message.json.at("properties").at("order_id").as_id().unwrap_or_else(|| Arc::clone(&message.id));
+
+        let problem = if ShopEvent::of(message.name())?.is_refund() {
+            let missing = orders::MissingOrder::find(self.ctx, &person.customer, &order).await.ok()??;
+            Problem::invalid("/orderId", missing.warning())
+        } else {
+            self.unproven_mention(message, &person, &order).await?
+        };
+        Some(self.reject(message, &problem).await)
     }
 
     /// Applies the messages that no earlier attempt at this node has settled. Returns all rejections of the batch.

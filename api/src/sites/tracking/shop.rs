@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use proffer_cluster::requests::{Call, RespondRequest};
-use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::{CONVERSION, IMPRESSION};
+use proffer_engine::catalog::{CapDefinition, TenantCatalog};
+use proffer_engine::fields::fault::abbreviate;
 use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
+use proffer_engine::model::offer::Enforcement;
 use proffer_engine::model::shop_event::ShopEvent;
 use proffer_engine::profile::command::CountEvent;
 use proffer_engine::profile::command::measuring::EventRequest;
-use proffer_engine::profile::ledger::facts::OrderReport;
+use proffer_engine::profile::ledger::facts::{Order, OrderReport};
 use proffer_engine::profile::records::{Dimensions, OutcomeKind, Uncounted, ValueLimit};
 use proffer_engine::profile::state::Reservation;
 use proffer_engine::time::Day;
@@ -185,6 +187,39 @@ impl Sender<'_> {
         let listed =
             || offers_of_order(&self.ctx.view.catalog, properties).into_iter().find(|offer| self.may_claim(*offer));
         self.promoted_offer(properties).or_else(listed)
+    }
+
+    /// Returns the offers that an order lists, and that a decision can propose without leaving a trace in the profile.
+    pub(super) fn unkept_offers(self, message: &Message) -> BTreeSet<OfferKey> {
+        let view = &self.ctx.view;
+        if view.keeps_propositions || ShopEvent::of(message.name()) != Some(ShopEvent::Completed) {
+            return BTreeSet::new();
+        }
+
+        let reserves = |cap: &CapDefinition| {
+            cap.enforcement == Enforcement::Strict && cap.placement.is_none() && !cap.count_on.is_redemption()
+        };
+        let mut offers = offers_of_order(&view.catalog, message.json.at("properties"));
+        offers.retain(|offer| !view.catalog.caps(*offer).iter().any(reserves));
+        offers
+    }
+
+    /// Returns a warning if such an offer has not converted, because the profile knows of no contact with it.
+    pub(super) async fn unproven_mention(self, message: &Message, person: &Person, order_id: &str) -> Option<Problem> {
+        let ctx = self.ctx;
+        let found = Box::pin(ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline)).await.ok()?;
+        let order = found.profile?.interactions?.orders.get(Order::hash_of(order_id, None))?;
+
+        let unkept = self.unkept_offers(message);
+        let mut waiting = order.candidates.iter().map(|candidate| candidate.claim.shown.offer);
+        let offer = ctx.view.catalog.offers().id_of(waiting.find(|offer| unkept.contains(offer))?)?;
+
+        let warning = format!(
+            "are stored, but give the offer {:?} no conversion, because the customer has no impression of it and its \
+             decisions are not kept; report Promotion Viewed, or set keepPropositions",
+            abbreviate(offer, 48)
+        );
+        Some(Problem::invalid("/properties", warning))
     }
 
     /// Logs a page's order that `limit` has rejected, under the offer that would have got its revenue, if any.

@@ -167,6 +167,29 @@ async fn a_product_of_an_uncapped_proposition_converts_if_the_tenant_keeps_propo
 }
 
 #[tokio::test(start_paused = true)]
+async fn answer_and_log_name_a_product_whose_proposition_may_not_have_been_kept() {
+    let shop = Shop::open().await;
+    let is_waiting = async |customer| {
+        let answer = complete_order(&shop, customer, json!({"total": 80, "products": [{"sku": "A"}]})).await;
+        answer["waiting"].to_string().contains("keepPropositions")
+    };
+    assert!(!is_waiting("capped").await);
+
+    shop.put("offers/a", json!({"caps": []})).await;
+    shop.show(&shop.recommend("shown").await).await;
+    assert!(!is_waiting("shown").await);
+
+    shop.recommend("ann").await;
+    assert!(is_waiting("ann").await);
+
+    shop.put("settings", json!({"keepPropositions": true})).await;
+    assert!(!is_waiting("kept").await);
+
+    let logged = records(&shop.node, "rejection").await;
+    assert_eq!(Vec::from_iter(logged.iter().map(|record| &record["customerId"])), ["ann"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_shops_own_purchase_event_completes_a_redemption() {
     let shop = Shop::open().await;
     shop.put("settings", json!({"purchaseEvents": ["buy"]})).await;

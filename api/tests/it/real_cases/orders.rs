@@ -68,8 +68,8 @@ async fn assert_full(shop: &Shop, path: &str, body: Value) {
     assert!(reply.status == 409 && reply.json().to_string().contains("factBytes"), "{path}: {}", reply.json());
 }
 
-/// Sends Order Completed as a server with Segment's SDK does.
-pub(super) async fn complete_order(shop: &Shop, customer: &str, properties: Value) {
+/// Sends Order Completed as a server with Segment's SDK does, and returns the answer.
+pub(super) async fn complete_order(shop: &Shop, customer: &str, properties: Value) -> Value {
     let message = json!({"type": "track", "event": "Order Completed", "userId": customer, "messageId": customer,
         "properties": with(json!({"order_id": "1"}), properties)});
     let credentials = STANDARD.encode(format!("{}:", key_of(Role::Channel)));
@@ -77,6 +77,7 @@ pub(super) async fn complete_order(shop: &Shop, customer: &str, properties: Valu
 
     let reply = shop.node.send(request.body(Body::from(json!({"batch": [message]}).to_string())).unwrap()).await;
     assert_eq!(reply.json()["rejected"], json!([]));
+    reply.json()
 }
 
 #[tokio::test(start_paused = true)]
