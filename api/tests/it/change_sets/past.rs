@@ -243,7 +243,8 @@ async fn a_shortened_window_counts_late_and_imported_events_again_after_its_reve
     shop.act(Role::Admin, &set, "revert", Value::Null).await;
     assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], 3);
 
-    shop.put("behavioral-metrics/m", json!({"per": {"hours": 1}, "keptHours": 1})).await;
+    let lowered = shop.put("behavioral-metrics/m", json!({"per": {"hours": 1}, "keptHours": 1})).await;
+    assert!(lowered["warnings"].to_string().contains("discarded"), "{lowered}");
     let longer = shop.by(Role::Admin, "PUT", "behavioral-metrics/m", json!({"keptHours": 2})).await;
     assert_refused(&longer, 409, "would restart");
 }

@@ -106,6 +106,17 @@ impl TenantCatalog {
         }
     }
 
+    /// Returns a warning if a validated `metric` discards events that its stored version has counted.
+    fn metric_warning(&self, id: &str, metric: &BehavioralMetric) -> Option<String> {
+        if self.restarts_metric(id, metric) {
+            return Some("starts counting at 0".to_owned());
+        }
+
+        let old = self.metrics.by_id(id)?.body.kept_hours?.0;
+        let new = metric.kept_hours?.0;
+        (new < old).then(|| format!("lowers keptHours from {old} to {new}, so older events are discarded for good"))
+    }
+
     /// Remembers those of an offer's `old` caps that it no longer has.
     pub(crate) fn note_dropped_caps(&mut self, offer: OfferKey, old: &[CapDefinition]) {
         for cap in old.iter().filter(|cap| cap.origin != CapOrigin::Codes) {
@@ -127,8 +138,7 @@ impl TenantCatalog {
     /// count that has ended and cannot be rebuilt.
     pub fn restart_warnings(&self, before: &TenantCatalog, kind: EntityKind, id: &str) -> Vec<String> {
         if kind == EntityKind::Metric {
-            let restarts = self.metrics.by_id(id).is_some_and(|row| before.restarts_metric(id, &row.body));
-            return Vec::from_iter(restarts.then(|| "starts counting at 0".to_owned()));
+            return Vec::from_iter(self.metrics.by_id(id).and_then(|row| before.metric_warning(id, &row.body)));
         }
 
         let has_past =
