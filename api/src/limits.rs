@@ -244,7 +244,7 @@ pub const UNFINISHED_BATCHES_MAX: usize = 64;
 pub const UNFINISHED_BATCH_LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum number of events in one call of Adobe's Web SDK (alloy), which itself sends one.
 pub const SITE_EVENTS_MAX: usize = 10;
-/// Maximum number of identities that are read from one alloy event.
+/// Maximum number of identities in one alloy event.
 pub const IDENTITIES_MAX: usize = 20;
 /// The number of ids in a page's call that count as one further call toward its rate limits.
 pub const IDS_PER_CALL: usize = 5;

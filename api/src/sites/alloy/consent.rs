@@ -20,6 +20,7 @@ pub(super) fn is_out(browser: &Browser<'_>) -> bool {
 
 /// Stores a visitor's consent choice, and returns the consent cookie. Adobe's Web SDK sends no events without it.
 pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> Result<Cookie, Problem> {
+    identity::check_count(body.at("identityMap"), "/identityMap")?;
     let was_out = is_out(browser);
     let vendor = visit.site.body.tcf_vendor_id;
     let stated_consent = body

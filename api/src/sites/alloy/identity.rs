@@ -11,6 +11,7 @@ use proffer_engine::value::Value;
 use serde::Serialize;
 
 use crate::limits::IDENTITIES_MAX;
+use crate::problem::Problem;
 use crate::sites::json::{Lenient, members};
 use crate::sites::visit::{Person, Visit};
 use crate::tokens::site::{CustomerToken, Sealed};
@@ -108,8 +109,18 @@ impl<'a> Browser<'a> {
 /// Returns the identities that may name the person: those with an id, except ECIDs and those that have signed out.
 fn current_identities(identity_map: &Value) -> Vec<&Value> {
     let all = members(identity_map).filter(|(namespace, _)| *namespace != ECID).flat_map(|(_, ids)| ids.items());
-    let current = all.filter(|identity| !is_logged_out(identity) && identity.at("id").as_person_id().is_some());
-    current.take(IDENTITIES_MAX).collect()
+    all.filter(|identity| !is_logged_out(identity) && identity.at("id").as_person_id().is_some()).collect()
+}
+
+/// Refuses the `identity_map` at `pointer` if it has more identities than a call may read the opt-outs of.
+pub(super) fn check_count(identity_map: &Value, pointer: &str) -> Result<(), Problem> {
+    if current_identities(identity_map).len() > IDENTITIES_MAX {
+        return Err(Problem::invalid(
+            pointer,
+            format!("must have at most {IDENTITIES_MAX} identities besides the ECID"),
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the customer tokens in `identity_map`, valid or not.

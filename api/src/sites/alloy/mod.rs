@@ -140,6 +140,10 @@ async fn handle_events<'a>(
         return Err(Problem::invalid("/events", format!("must have at most {SITE_EVENTS_MAX} items")));
     }
 
+    for (index, event) in events.iter().enumerate() {
+        identity::check_count(event.at("xdm").at("identityMap"), &format!("/events/{index}/xdm/identityMap"))?;
+    }
+
     let mut decisions = Vec::new();
     for (index, event) in events.iter().enumerate() {
         let notices = notifications::read(visit, event.at("xdm"));

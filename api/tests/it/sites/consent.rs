@@ -537,6 +537,10 @@ async fn the_opt_out_of_any_identity_of_an_alloy_call_applies() {
                 assert_eq!(shop.alloy(&[], identities).await, expected, "{profile}");
             }
         }
+
+        let crowd = json!({"A": vec![json!({"id": "ben"}); 20], "Z": [{"id": "cy"}]});
+        let refused = shop.post(INTERACT, json!({"events": [{"xdm": {"identityMap": crowd}}]})).await;
+        assert_eq!(refused.pointers(), ["/events/0/xdm/identityMap"]);
     }
 }
 
