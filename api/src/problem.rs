@@ -234,16 +234,17 @@ impl Problem {
                 [first, ..] => format!("{} errors; the first: {first}", faults.len()),
                 [] => "the request is invalid".to_owned(),
             },
-            Problem::InvalidLines { lines, count, .. } => {
+            Problem::InvalidLines { lines, count, others } => {
                 let first = lines.first().and_then(|bad| {
                     let FaultDocument { pointer, detail: message } = bad.errors.first()?.clone();
                     Some(format!("; the first: line {}: {}", bad.line, Fault { pointer, message }))
                 });
                 let noun = if *count == 1 { "line" } else { "lines" };
                 format!(
-                    "nothing was stored because of {count} invalid {noun} ({} listed){}",
+                    "nothing was stored because of {count} invalid {noun} ({} listed){}{}",
                     lines.len(),
-                    first.unwrap_or_default()
+                    first.unwrap_or_default(),
+                    others.first().map(|other| format!("; also, {}", other.message)).unwrap_or_default()
                 )
             }
             Problem::Unauthenticated(why) => (*why).to_owned(),

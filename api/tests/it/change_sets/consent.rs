@@ -466,6 +466,10 @@ async fn a_site_that_returns_gets_no_warning() {
 
     let deletion = shop.publish(json!([{"kind": "sites", "id": "shop", "delete": true}])).await;
     assert_eq!(lapses(&shop.act(Role::Admin, &deletion, "revert", Value::Null).await), 0);
+
+    for key in ["store", "shop"] {
+        assert_eq!(lapses(&shop.put("sites/shop", json!({"siteKey": key})).await), 0);
+    }
 }
 
 #[tokio::test(start_paused = true)]

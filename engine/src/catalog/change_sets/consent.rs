@@ -207,7 +207,8 @@ fn unidentified_customers(before: &TenantCatalog, (_, old, new): Edit<'_>) -> Op
         Version::Entity(AnyEntity::Site(old), _) if old.body.site_key == new.body.site_key => {
             old.body.trust_claimed_ids && !new.body.trust_claimed_ids
         }
-        // A site that returns accepts its tokens again.
+        // A site that returns, or that returns to its first key, still accepts its tokens.
+        Version::Entity(..) if new.body.site_key == new.body.visitor_key() => before.site(&new.body.site_key).is_some(),
         Version::Absent if before.sites().is_id_used(&new.id) => before.site(&new.body.site_key).is_some(),
         Version::Absent if before.sites_of_visitors(new.body.visitor_key()).next().is_some() => true,
         _ => before.has_served(&new.body.site_key),
