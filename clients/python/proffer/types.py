@@ -1767,6 +1767,7 @@ class ListedRecord(TypedDict):
     convertedValue: NotRequired[float | None]
     creativeId: NotRequired[str | None]
     currency: NotRequired[str | None]
+    exportPosition: str
     exportedAt: str
     exportedBy: str
     id: NotRequired[str | None]
@@ -3033,6 +3034,7 @@ class Shown(TypedDict):
     offerId: str | None
     placementId: NotRequired[str | None]
     times: int
+    value: NotRequired[float | None]
 
 
 class SignedHead(TypedDict):

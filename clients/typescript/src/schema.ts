@@ -5287,6 +5287,7 @@ export interface components {
             convertedValue?: number | null;
             creativeId?: string | null;
             currency?: string | null;
+            exportPosition: string;
             exportedAt: string;
             exportedBy: string;
             id?: string | null;
@@ -7333,6 +7334,7 @@ export interface components {
             offerId: string | null;
             placementId?: string | null;
             times: number;
+            value?: number | null;
         };
         SignedHead: {
             at: string;
