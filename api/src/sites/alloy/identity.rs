@@ -1,6 +1,7 @@
 //! Identifies a caller of Adobe's Web SDK by its cookies, its Experience Cloud ID (ECID) and its `identityMap`.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use axum::http::header;
@@ -113,12 +114,10 @@ fn current_identities(identity_map: &Value) -> Vec<&Value> {
 }
 
 /// Refuses the `identity_map` at `pointer` if it has more identities than a call may read the opt-outs of.
-pub(super) fn check_count(identity_map: &Value, pointer: &str) -> Result<(), Problem> {
+pub(super) fn check_count(identity_map: &Value, pointer: impl Display) -> Result<(), Problem> {
     if current_identities(identity_map).len() > IDENTITIES_MAX {
-        return Err(Problem::invalid(
-            pointer,
-            format!("must have at most {IDENTITIES_MAX} identities besides the ECID"),
-        ));
+        let message = format!("must have at most {IDENTITIES_MAX} identities besides the ECID");
+        return Err(Problem::invalid(&pointer.to_string(), message));
     }
     Ok(())
 }

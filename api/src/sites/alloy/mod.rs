@@ -141,7 +141,7 @@ async fn handle_events<'a>(
     }
 
     for (index, event) in events.iter().enumerate() {
-        identity::check_count(event.at("xdm").at("identityMap"), &format!("/events/{index}/xdm/identityMap"))?;
+        identity::check_count(event.at("xdm").at("identityMap"), format_args!("/events/{index}/xdm/identityMap"))?;
     }
 
     let mut decisions = Vec::new();
