@@ -187,7 +187,7 @@ fn separate_visitors(before: &TenantCatalog, after: &TenantCatalog, (_, old, new
     let was_beside =
         |other: &Site| matches!(old, Version::Entity(AnyEntity::Site(old), _) if is_beside(&old.body, other));
 
-    // A site that the same write deletes has its own warning.
+    // A site that the same write creates has no visitors yet.
     let others = after.sites().iter().filter(|other| before.has_id(EntityKind::Site, &other.id));
     let other = others.map(|other| &other.body).find(|other| is_beside(&new.body, other) && !was_beside(other))?;
     Some(format!(
