@@ -69,9 +69,9 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
     /// Updates the tenant's index, such as tags and keys, after the entity changed.
     fn reindex(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 
-    /// Names the counts that would miss earlier events if this validated body were stored under `id`.
-    fn restarted_counts(&self, _tenant: &TenantCatalog, _id: &str, _now: Timestamp) -> Vec<String> {
-        Vec::new()
+    /// Describes the earlier events that counts would lose if this validated body were stored under `id`.
+    fn count_loss(&self, _tenant: &TenantCatalog, _id: &str, _now: Timestamp) -> Option<String> {
+        None
     }
 
     /// Updates state that depends on the entity, such as caps and typed configs.

@@ -36,7 +36,7 @@ record! {
         /// Read-only. The number of times that the metric has restarted.
         pub generation: u32 => "generation" = 0,
         /// The hours for which a rolling metric keeps its events. The window can grow to this length without a restart.
-        /// Default: the longest window so far.
+        /// Lowering it discards events, and needs `restart`. Default: the longest window so far.
         pub kept_hours: Option<CapHours> => "keptHours" = None,
     }
 }

@@ -243,10 +243,38 @@ async fn a_shortened_window_counts_late_and_imported_events_again_after_its_reve
     shop.act(Role::Admin, &set, "revert", Value::Null).await;
     assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], 3);
 
-    let lowered = shop.put("behavioral-metrics/m", json!({"per": {"hours": 1}, "keptHours": 1})).await;
+    let lowered = shop.put("behavioral-metrics/m", json!({"per": {"hours": 1}, "keptHours": 1, "restart": true})).await;
     assert!(lowered["warnings"].to_string().contains("discarded"), "{lowered}");
     let longer = shop.by(Role::Admin, "PUT", "behavioral-metrics/m", json!({"keptHours": 2})).await;
     assert_refused(&longer, 409, "would restart");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_route_discards_the_events_of_a_metric_without_a_restart() {
+    let shop = Shop::open().await;
+    shop.import(json!({"behavioral-metrics": [{"id": "m", "name": "m", "events": ["buy"], "per": {"hours": 24}}]}))
+        .await;
+    let file = json!({"behavioral-metrics": [shop.get("behavioral-metrics/m").await]});
+
+    let longer = json!({"per": {"hours": 720}, "restart": true});
+    let set = shop.publish(json!([{"kind": "behavioral-metrics", "id": "m", "set": longer}])).await;
+    shop.report("events", json!({"customerId": "ann", "type": "buy"})).await;
+    shop.travel_to("2026-06-05T12:00:00Z");
+
+    let shorter = json!({"per": {"hours": 24}, "keptHours": 24});
+    let draft = json!({"name": "Shorter", "changes": [{"kind": "behavioral-metrics", "id": "m", "set": shorter}]});
+    for refused in [
+        shop.by(Role::Admin, "PUT", "behavioral-metrics/m", shorter).await,
+        shop.by(Role::Admin, "POST", "import", file).await,
+        shop.by(Role::Admin, "POST", "change-sets", draft).await,
+        shop.try_action(Role::Admin, &set, "revert", Value::Null).await,
+    ] {
+        assert!(refused.json().to_string().contains("would discard"), "{}", refused.json());
+    }
+    assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], 1);
+
+    let archived = shop.put("behavioral-metrics/m", json!({"status": "archived"})).await;
+    assert!(archived["warnings"].to_string().contains("stops counting"), "{archived}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -255,6 +283,7 @@ async fn a_write_warns_if_it_ends_a_count_that_its_inverse_could_not_get_back() 
     for (old, new, warns) in [
         (cap("lifetime"), json!([cap("week")]), true),
         (cap("lifetime"), json!([]), true),
+        (cap("lifetime"), json!([{"scope": "global", "limit": 5}]), true),
         (cap("week"), json!([cap("day")]), false),
         (cap("week"), json!([]), false),
     ] {

@@ -82,8 +82,8 @@ impl Authored for BehavioralMetric {
         self.generation = before.generation + u32::from(resumes || !self.continues(before));
     }
 
-    fn restarted_counts(&self, tenant: &TenantCatalog, id: &str, _now: Timestamp) -> Vec<String> {
-        Vec::from_iter(tenant.restarts_metric(id, self).then(|| format!("the metric {}", self.name)))
+    fn count_loss(&self, tenant: &TenantCatalog, id: &str, _now: Timestamp) -> Option<String> {
+        tenant.metric_loss(id, self)
     }
 
     fn update_dependents(tenant: &mut TenantCatalog, _: MetricKey, before: Option<&Self>, after: Option<&Self>) {

@@ -18,6 +18,11 @@ use crate::value::{Members, Value};
 /// The field by which the write of an offer or a metric accepts that counts start again. It is not stored.
 pub const RESTART: &str = "restart";
 
+/// What a refusal says about a count that starts again.
+const WOULD_RESTART: &str = "would restart, and not count all earlier events";
+/// What a warning says about a count that ends.
+const STOPS_COUNTING: &str = "stops counting, and can return only with a restart";
+
 /// The subject of a removed cap or metric. A later definition with the same subject is a change, and not a first one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) enum DroppedCount {
@@ -53,7 +58,7 @@ pub(super) fn take_flag(kind: EntityKind, fields: &mut Members) -> Result<bool, 
     }
 }
 
-/// Refuses to store `body` under `id` if that restarts a count, unless `restart` is true.
+/// Refuses to store `body` under `id` if a count would lose earlier events, unless `restart` is true.
 pub(super) fn check<T: Authored>(
     tenant: &TenantCatalog,
     id: &str,
@@ -61,23 +66,18 @@ pub(super) fn check<T: Authored>(
     restart: bool,
     now: Timestamp,
 ) -> Result<(), Refusal> {
-    let restarted = body.restarted_counts(tenant, id, now);
-    if restart || restarted.is_empty() {
-        return Ok(());
-    }
-
+    let Some(loss) = body.count_loss(tenant, id, now).filter(|_| !restart) else { return Ok(()) };
     let message = format!(
-        "{} would restart, and not count all earlier events; to accept that, send \"restart\": true, \
-         or use ?restart=true for an import or a revert, or --restart for `proffer catalog`",
-        restarted.join(" and ")
+        "{loss}; to accept that, send \"restart\": true, \
+         or use ?restart=true for an import or a revert, or --restart for `proffer catalog`"
     );
     Err(Refusal::conflict_at("/restart", message))
 }
 
 impl TenantCatalog {
-    /// Names the changed caps of `offer` whose past is unknown.
+    /// Describes the changed caps of `offer` whose past is unknown.
     /// The first cap of a scope and event is no change, unless it takes over the name of a present cap.
-    pub(crate) fn restarted_caps(&self, id: &str, offer: &Offer, now: Timestamp) -> Vec<String> {
+    pub(crate) fn cap_loss(&self, id: &str, offer: &Offer, now: Timestamp) -> Option<String> {
         let stored = self.offers.by_id(id);
         let old = stored.map_or(&[][..], |row| self.caps(row.key));
         let has_been_live = stored.is_some_and(|row| row.body.status != Status::Draft);
@@ -95,15 +95,34 @@ impl TenantCatalog {
                 restarted.push(format!("the cap {}", cap.key));
             }
         }
-        restarted
+        (!restarted.is_empty()).then(|| format!("{} {WOULD_RESTART}", restarted.join(" and ")))
+    }
+
+    /// Describes the events that a validated `metric` would lose, of those that its stored version has counted.
+    pub(crate) fn metric_loss(&self, id: &str, metric: &BehavioralMetric) -> Option<String> {
+        let name = &metric.name;
+        if self.restarts_metric(id, metric) {
+            return Some(format!("the metric {name} {WOULD_RESTART}"));
+        }
+
+        let (old, new) = self.lowered_kept_hours(id, metric)?;
+        Some(format!("the metric {name} would discard its events after {new} hours, unless keptHours stays {old}"))
     }
 
     /// Returns true if a validated `metric` counts differently than its stored version, or follows a deleted one.
-    pub(crate) fn restarts_metric(&self, id: &str, metric: &BehavioralMetric) -> bool {
+    fn restarts_metric(&self, id: &str, metric: &BehavioralMetric) -> bool {
         match self.metrics.by_id(id) {
             Some(stored) => stored.body.generation != metric.generation,
             None => self.dropped_counts.contains(&DroppedCount::Metric(metric.name.clone())),
         }
+    }
+
+    /// Returns the old and the new `keptHours` if a validated `metric` keeps fewer events than its stored version.
+    fn lowered_kept_hours(&self, id: &str, metric: &BehavioralMetric) -> Option<(u32, u32)> {
+        let stored = self.metrics.by_id(id).filter(|stored| stored.body.is_counting())?;
+        let old = stored.body.kept_hours?.0;
+        let new = metric.kept_hours?.0;
+        (new < old).then_some((old, new))
     }
 
     /// Returns a warning if a validated `metric` discards events that its stored version has counted.
@@ -112,9 +131,12 @@ impl TenantCatalog {
             return Some("starts counting at 0".to_owned());
         }
 
-        let old = self.metrics.by_id(id)?.body.kept_hours?.0;
-        let new = metric.kept_hours?.0;
-        (new < old).then(|| format!("lowers keptHours from {old} to {new}, so older events are discarded for good"))
+        if self.metrics.by_id(id)?.body.is_counting() && !metric.is_counting() {
+            return Some(STOPS_COUNTING.to_owned());
+        }
+
+        let (old, new) = self.lowered_kept_hours(id, metric)?;
+        Some(format!("lowers keptHours from {old} to {new}, so older events are discarded for good"))
     }
 
     /// Remembers those of an offer's `old` caps that it no longer has.
@@ -134,7 +156,7 @@ impl TenantCatalog {
         }
     }
 
-    /// Returns a warning for each count of an entity that has begun since `before` and lacks its past, or else for each
+    /// Returns a warning for each count of an entity that has begun since `before` and lacks its past, and for each
     /// count that has ended and cannot be rebuilt.
     pub fn restart_warnings(&self, before: &TenantCatalog, kind: EntityKind, id: &str) -> Vec<String> {
         if kind == EntityKind::Metric {
@@ -149,16 +171,14 @@ impl TenantCatalog {
         let lacks_past = |cap: &&CapDefinition| cap.origin != CapOrigin::Codes && !cap.is_covered_by_history(known_ms);
         let caps = self.caps(offer.key);
 
-        let restarted = caps.iter().filter(|cap| cap.cap.0 >= before.state.next_cap).filter(lacks_past);
-        let warnings = restarted.map(|cap| format!("its cap {} does not count all earlier events", cap.key));
-        let warnings: Vec<_> = warnings.collect();
-        if !warnings.is_empty() {
-            return warnings;
-        }
+        let begun: Vec<_> = caps.iter().filter(|cap| cap.cap.0 >= before.state.next_cap).filter(lacks_past).collect();
+        let restarted = begun.iter().map(|cap| format!("its cap {} does not count all earlier events", cap.key));
 
-        let ended = before.caps(offer.key).iter().filter(|old| caps.iter().all(|kept| kept.cap != old.cap));
-        let warning =
-            |cap: &CapDefinition| format!("its cap {} stops counting, and can return only with a restart", cap.key);
-        ended.filter(lacks_past).map(warning).collect()
+        let is_kept = |old: &CapDefinition| caps.iter().any(|cap| cap.cap == old.cap);
+        let is_restarted = |old: &CapDefinition| begun.iter().any(|cap| cap.key == old.key);
+        let ended = before.caps(offer.key).iter().filter(|old| !is_kept(old) && !is_restarted(old));
+        let stopped = ended.filter(lacks_past).map(|cap| format!("its cap {} {STOPS_COUNTING}", cap.key));
+
+        restarted.chain(stopped).collect()
     }
 }

@@ -112,8 +112,8 @@ impl Authored for Offer {
         tenant.index.retag(before.map_or(&[], |body| &body.tags), after.map_or(&[], |body| &body.tags));
     }
 
-    fn restarted_counts(&self, tenant: &TenantCatalog, id: &str, now: Timestamp) -> Vec<String> {
-        tenant.restarted_caps(id, self, now)
+    fn count_loss(&self, tenant: &TenantCatalog, id: &str, now: Timestamp) -> Option<String> {
+        tenant.cap_loss(id, self, now)
     }
 
     fn update_dependents(tenant: &mut TenantCatalog, key: OfferKey, before: Option<&Self>, after: Option<&Self>) {
