@@ -153,6 +153,15 @@ impl Site {
             }
         })
     }
+
+    /// Returns true if both sites allow some origin. O(origins²).
+    pub(crate) fn shares_origin(&self, other: &Site) -> bool {
+        // Any label can stand for a wildcard, because the wider of two patterns matches it.
+        let allows_any_of = |site: &Site, origins: &[String]| {
+            origins.iter().any(|origin| site.allows_origin(&origin.replace('*', "_")))
+        };
+        allows_any_of(self, &other.allowed_origins) || allows_any_of(other, &self.allowed_origins)
+    }
 }
 
 /// Returns true if `text` is a host name: lowercase labels separated by dots.

@@ -364,6 +364,31 @@ async fn a_site_whose_slots_leave_a_channel_gets_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_site_warns_if_it_has_other_visitors_than_an_earlier_site() {
+    let shop = shop_with_newsletter().await;
+    let site = |key: &str, kind: &str| json!({"name": key, "kind": kind, "siteKey": key});
+    assert_eq!(lapses(&shop.post("sites", site("first", "proffer")).await), 0);
+
+    for (key, kind) in [("second", "proffer"), ("3", "kevel")] {
+        let set = shop.draft(Role::Admin, json!([{"kind": "sites", "set": site(key, kind)}])).await;
+        let dry_run = shop.post("import?dryRun=true", json!({"sites": [site(key, kind)]})).await;
+        for answer in [set, dry_run, shop.post("sites", site(key, kind)).await] {
+            assert!(lapses(&answer) == 1 && answer.to_string().contains("visitorKey"), "{answer}");
+        }
+    }
+
+    for (key, origin, warnings) in [
+        ("first", "https://*.eu.shop.example", 0),
+        ("second", "https://other.example", 0),
+        ("second", "https://www.eu.shop.example", 1),
+        ("3", "https://*.shop.example", 1),
+    ] {
+        let answer = shop.put(&format!("sites/{key}"), json!({"allowedOrigins": [origin]})).await;
+        assert_eq!(lapses(&answer), warnings, "{answer}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_site_that_identifies_people_differently_keeps_their_opt_outs_or_warns() {
     let shop = shop_with_newsletter().await;
     let site = |key: &str| json!({"name": key, "kind": "proffer", "siteKey": key, "filterBots": false, "slots": [{"activityId": "News"}]});

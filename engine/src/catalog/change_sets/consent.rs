@@ -177,24 +177,27 @@ fn abandoned_visitors(after: &TenantCatalog, (_, old, _): Edit<'_>) -> Option<St
     })
 }
 
-/// Returns a warning if a site begins to serve the pages of another one, but does not share that site's visitors.
+/// Returns a warning if a site may take over the pages of another one, but does not share that site's visitors.
+/// That can be any site with new visitors, because apps and servers send no origin.
 fn separate_visitors(before: &TenantCatalog, after: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<String> {
     let Version::Entity(AnyEntity::Site(new), _) = new else { return None };
-    let is_beside = |site: &Site, other: &Site| {
-        let shares_origin = site.allowed_origins.iter().any(|origin| other.allowed_origins.contains(origin));
-        site.kind == other.kind && shares_origin && site.visitor_key() != other.visitor_key()
-    };
-    let was_beside =
-        |other: &Site| matches!(old, Version::Entity(AnyEntity::Site(old), _) if is_beside(&old.body, other));
+    let site = &new.body;
+    let has_new_visitors =
+        !before.sites().is_id_used(&new.id) && before.sites_of_visitors(site.visitor_key()).next().is_none();
+    let shared_origin =
+        |other: &Site| matches!(old, Version::Entity(AnyEntity::Site(old), _) if old.body.shares_origin(other));
 
     // A site that the same write creates has no visitors yet.
     let others = after.sites().iter().filter(|other| before.has_id(EntityKind::Site, &other.id));
-    let other = others.map(|other| &other.body).find(|other| is_beside(&new.body, other) && !was_beside(other))?;
+    let others = others.map(|other| &other.body).filter(|other| other.visitor_key() != site.visitor_key());
+    let affected = others.filter(|other| has_new_visitors || site.shares_origin(other) && !shared_origin(other));
+
+    let other = affected.min_by_key(|other| (!site.shares_origin(other), other.kind != site.kind))?;
     Some(format!(
-        "visitors who opted out on the site {:?} CAN BE CONTACTED AGAIN on the site {:?}, which allows the same origin; \
-         to share their opt-outs, create the site with the visitorKey {:?} instead",
+        "visitors who opted out on another site, such as {:?}, CAN BE CONTACTED AGAIN on the site {:?}; if both \
+         sites serve the same people, create this one with the other's visitorKey {:?} instead",
         other.name,
-        new.body.name,
+        site.name,
         other.visitor_key()
     ))
 }
