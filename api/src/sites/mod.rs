@@ -280,15 +280,7 @@ async fn enter(
     let (address, proxy_fault) =
         peer.map(|peer| visitor_address(&app.config.trusted_proxies, peer.0, &parts.headers)).unzip();
     let (ctx, parsed) = received.into_context(app, identity, view);
-    let mut visit = Visit {
-        ctx,
-        site,
-        address,
-        is_bot,
-        admitted: Ok(()),
-        degraded: OnceLock::new(),
-        former_customer: OnceLock::new(),
-    };
+    let mut visit = Visit { ctx, site, address, is_bot, admitted: Ok(()), degraded: OnceLock::new() };
 
     if let Some(foreign) = foreign {
         let shown = foreign.to_str().ok().filter(|text| text.len() <= NAME_BYTES_MAX).unwrap_or("(unreadable)");

@@ -18,6 +18,7 @@ use proffer_engine::profile::apply::visitors::VISITOR_PREFIX as VISITOR;
 use proffer_engine::profile::command::Idempotency;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::time::{Day, Timestamp};
+use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::admission::rates::network;
@@ -34,6 +35,8 @@ use crate::tokens::site::{CustomerToken, Sealed, SiteCipher};
 
 /// Maximum length of a visitor id that is used unchanged in the visitor's profile id.
 const VISITOR_ID_BYTES_MAX: usize = CUSTOMER_ID_BYTES_MAX - VISITOR.len() - SITE_KEY_BYTES_MAX - 1;
+/// Length of the hash that stands for a longer visitor id.
+const VISITOR_HASH_BYTES: usize = 16;
 /// Length in bits of the IPv6 prefix that providers assign to one household (RFC 6177).
 pub(super) const HOUSEHOLD_BITS: u32 = 56;
 const SECOND: Duration = Duration::from_secs(1);
@@ -55,8 +58,6 @@ pub(super) struct Visit {
     pub(super) admitted: Result<(), Problem>,
     /// The first reason why the response has fewer or worse offers, for the `Proffer-Degraded` header.
     pub(super) degraded: OnceLock<Degraded>,
-    /// The customer of an expired or revoked token that the call has shown. Only that customer's opt-outs still apply.
-    pub(super) former_customer: OnceLock<CustomerId>,
 }
 
 /// The person that a call is about.
@@ -93,6 +94,8 @@ pub(super) enum Proof {
     Visitor,
     /// No proof, but the site accepts the claimed id because it has `trustClaimedIds`.
     Claimed,
+    /// The caller presented a customer token that may be expired or revoked. Only the customer's opt-outs apply.
+    Former,
     /// The caller presented a valid customer token.
     Signed { has_profile_access: bool },
     /// The caller is a server with an API key.
@@ -100,9 +103,9 @@ pub(super) enum Proof {
 }
 
 impl Proof {
-    /// Returns true if the caller has shown neither a customer token nor an API key.
+    /// Returns true if the caller has shown neither a valid customer token nor an API key.
     pub(super) fn is_anonymous(self) -> bool {
-        matches!(self, Proof::Visitor | Proof::Claimed)
+        matches!(self, Proof::Visitor | Proof::Claimed | Proof::Former)
     }
 }
 
@@ -171,7 +174,7 @@ impl Visit {
     /// Returns the trust level of a call about `person`.
     pub(super) fn trust(&self, person: &Person) -> Trust {
         match person.proof {
-            Proof::Visitor | Proof::Claimed => Trust::Anonymous(self.site.key),
+            Proof::Visitor | Proof::Claimed | Proof::Former => Trust::Anonymous(self.site.key),
             Proof::Signed { .. } => Trust::Token(self.site.key),
             Proof::Key => Trust::Key,
         }
@@ -207,13 +210,7 @@ impl Visit {
 
     /// Returns the anonymous visitor of this site who has the visitor id `id`.
     pub(super) fn visitor(&self, id: &str) -> Person {
-        let key = self.site.body.visitor_key();
-        // A token that no longer opens is not stored as it is.
-        let customer = match id.len() > VISITOR_ID_BYTES_MAX || id.starts_with(CustomerToken::PREFIX) {
-            true => format!("{VISITOR}{key}:{:032x}", self.digest(id)),
-            false => [VISITOR, key, ":", id].concat(),
-        };
-        Person::new(CustomerId::new(&customer), Proof::Visitor)
+        Person::new(visitor_profile(self.site.body.visitor_key(), id), Proof::Visitor)
     }
 
     /// Returns the customer that a customer token identifies; `None` if the token is forged, expired or revoked.
@@ -230,25 +227,28 @@ impl Visit {
         }
     }
 
+    /// Returns the customer for whom this site has issued a token, even if it is expired or revoked; `None` for other text.
+    pub(super) fn token_holder(&self, token: &str) -> Option<Person> {
+        let token: CustomerToken = self.cipher().open(token)?;
+        Some(Person::new(token.customer, Proof::Former))
+    }
+
     /// Returns the customer that a customer token identifies, or the token's defect.
     fn verify(&self, token: &str) -> Result<Person, TokenDefect> {
         let CustomerToken { customer, issued_at, expires_at, has_profile_access, issuer, version } =
             self.cipher().open(token).ok_or(TokenDefect::Foreign)?;
         let proof = Proof::Signed { has_profile_access };
-        let person = Person { customer: customer.clone(), proof, token_issued_at: Some(issued_at) };
+        let person = Person { customer, proof, token_issued_at: Some(issued_at) };
 
-        let defect = if version != self.site.body.token_version {
-            TokenDefect::OldVersion
+        if version != self.site.body.token_version {
+            Err(TokenDefect::OldVersion)
         } else if issuer.is_some_and(|key| self.ctx.view.catalog.api_key(&key).is_none()) {
-            TokenDefect::RevokedIssuer
+            Err(TokenDefect::RevokedIssuer)
         } else if self.ctx.now() >= expires_at {
-            TokenDefect::Expired(person)
+            Err(TokenDefect::Expired(person))
         } else {
-            return Ok(person);
-        };
-
-        self.former_customer.get_or_init(|| customer);
-        Err(defect)
+            Ok(person)
+        }
     }
 
     /// Refuses a customer token from before its customer's erasure. Its page would write back the data that it remembers.
@@ -293,12 +293,9 @@ impl Visit {
 
     /// Returns 128 bits for a new visitor's id. They derive from `request_id` if given, so a retry is the same visitor.
     pub(super) fn draw_visitor(&self, request_id: Option<&str>) -> u128 {
-        request_id.map_or_else(|| random_bits(&*self.ctx.app.config.entropy), |id| self.digest(id))
-    }
-
-    fn digest(&self, text: &str) -> u128 {
+        let Some(request_id) = request_id else { return random_bits(&*self.ctx.app.config.entropy) };
         let visitors = CustomerId::new(self.site.body.visitor_key());
-        self.ctx.app.pepper.digest(self.ctx.tenant(), &visitors, xxh3_128(text.as_bytes()))
+        self.ctx.app.pepper.digest(self.ctx.tenant(), &visitors, xxh3_128(request_id.as_bytes()))
     }
 
     /// Merges a visitor into the signed-in customer if the site has `mergeOnSignIn`. Returns the error of a
@@ -361,10 +358,9 @@ impl Visit {
         // Before the site trusted claimed ids, the same id named a visitor.
         let claimed = shown.iter().chain([person]).filter(|known| known.proof == Proof::Claimed);
         let twins = claimed.map(|claimed| self.visitor(&claimed.customer.0));
-        let former = self.former_customer.get().map(|customer| Person::new(customer.clone(), Proof::Claimed));
 
         let mut others = Vec::<Person>::new();
-        for other in shown.iter().cloned().chain(twins).chain(former) {
+        for other in shown.iter().cloned().chain(twins) {
             if others.iter().chain([person]).all(|known| known.customer != other.customer) {
                 others.push(other);
             }
@@ -475,6 +471,20 @@ impl Visit {
             format_args!("the site has no slot for {shown:?}; add the slot to the site, or correct the page"),
         );
     }
+}
+
+/// Returns the profile id of the visitor `id` on the sites with `visitor_key`.
+///
+/// A long id is hashed, and so is a token that no longer opens. The hash has no secret, because the visitor's opt-outs
+/// must also match after an export to another cluster.
+pub(super) fn visitor_profile(visitor_key: &str, id: &str) -> CustomerId {
+    if id.len() <= VISITOR_ID_BYTES_MAX && !id.starts_with(CustomerToken::PREFIX) {
+        return CustomerId::new(&[VISITOR, visitor_key, ":", id].concat());
+    }
+
+    let hash = Sha256::digest(id);
+    let digits: String = hash[..VISITOR_HASH_BYTES].iter().map(|byte| format!("{byte:02x}")).collect();
+    CustomerId::new(&[VISITOR, visitor_key, ":", &digits].concat())
 }
 
 /// Returns the 403 problem for a bot that tries to change a profile.

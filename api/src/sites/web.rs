@@ -143,6 +143,7 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
         [&body.request_id, &body.visitor].map(|id| id.as_ref().map(|id| &*id.0).filter(|id| !is_placeholder(id)));
     let visitor = known.map_or_else(|| format!("{:032x}", visit.draw_visitor(request_id)), str::to_owned);
     let named = body.customer.as_deref().filter(|id| !is_placeholder(id)).and_then(|id| visit.named(id));
+    let former = body.customer.as_deref().filter(|_| named.is_none()).and_then(|token| visit.token_holder(token));
     let is_new = known.is_none() && named.is_none();
     let person = named.unwrap_or_else(|| visit.visitor(&visitor));
     if known.is_some() {
@@ -163,7 +164,7 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
     }
 
     let context = context(&visit.ctx.view, members(&body.context));
-    let shown = Vec::from_iter(known.map(|id| visit.visitor(id)));
+    let shown = known.map(|id| visit.visitor(id)).into_iter().chain(former).collect();
     let question = Question { is_new, shown, context, request_id, ..Question::new(&person, slots) };
     let offers = visit.decide(question).await;
 

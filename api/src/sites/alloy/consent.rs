@@ -20,7 +20,9 @@ pub(super) fn is_out(browser: &Browser<'_>) -> bool {
 
 /// Stores a visitor's consent choice, and returns the consent cookie. Adobe's Web SDK sends no events without it.
 pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> Result<Cookie, Problem> {
-    identity::check_count(body.at("identityMap"), "/identityMap")?;
+    let identity_map = body.at("identityMap");
+    identity::check_count(identity_map, "/identityMap")?;
+
     let was_out = is_out(browser);
     let vendor = visit.site.body.tcf_vendor_id;
     let stated_consent = body
@@ -31,19 +33,21 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
         .reduce(|one, other| one && other);
     let is_given = stated_consent.unwrap_or(!was_out);
 
-    let visitor = visit.visitor(&browser.ecid);
-    let tokens = identity::tokens(body.at("identityMap"));
-    let mut person = browser.person(body.at("identityMap"));
-    if !is_given && person.proof.is_anonymous() {
-        person = tokens.iter().find_map(|token| visit.opting_out(token)).unwrap_or(person);
-    }
+    let tokens = identity::tokens(identity_map);
+    let customer = |token: &&str| if is_given { visit.signed(token) } else { visit.opting_out(token) };
+    let customers: Vec<_> = tokens.iter().filter_map(customer).collect();
+
+    // A decision honors the opt-outs of all identities, so the choice must reach all of them.
+    let mut people = customers.clone();
+    people.push(visit.visitor(&browser.ecid));
+    people.extend(browser.named_plainly(identity_map).into_iter().filter(|person| person.proof != Proof::Claimed));
 
     // A new visitor who agrees has nothing to lift, so no shard is asked.
-    let may_change = stated_consent.is_some() && (!is_given || browser.is_known || !person.proof.is_anonymous());
-    let named = (person != visitor && person.proof != Proof::Claimed).then_some(&person);
+    let has_proof = people.iter().any(|person| !person.proof.is_anonymous());
+    let may_change = stated_consent.is_some() && (!is_given || browser.is_known || has_proof);
 
     let mut failure = None;
-    for person in named.into_iter().chain([&visitor]).filter(|_| may_change) {
+    for person in people.iter().filter(|_| may_change) {
         match visit.set_consent(person, is_given).await {
             Err(problem) if problem.retryable() && !person.proof.is_anonymous() => failure = Some(problem),
             Err(problem) if problem.retryable() && is_given && was_out => failure = Some(problem),
@@ -53,8 +57,12 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
     }
     failure.map_or(Ok(()), Err)?;
 
-    // The browser's opt-out is stored, but the page must learn that the customer's is not.
-    if stated_consent == Some(false) && !tokens.is_empty() && person.proof.is_anonymous() {
+    // The browser's opt-out is stored, but the page must learn that a customer's is not.
+    let is_missed = |token: &&str| match visit.token_holder(token) {
+        Some(holder) => customers.iter().all(|reached| reached.customer != holder.customer),
+        None => !has_proof,
+    };
+    if stated_consent == Some(false) && tokens.iter().any(is_missed) {
         return Err(token_is_refused());
     }
 

@@ -96,14 +96,19 @@ impl<'a> Browser<'a> {
         signed.or_else(named).unwrap_or_else(|| self.visit.visitor(&self.ecid))
     }
 
-    /// Returns everybody whom the call shows: the visitor with a known ECID, and the person of each identity.
+    /// Returns everybody whose opt-outs apply: the visitor with a known ECID, and the person of each identity.
     pub(super) fn people(&self, identity_map: &Value) -> Vec<Person> {
+        let visit = self.visit;
+        let visitor = self.is_known.then(|| visit.visitor(&self.ecid));
+        let tokens = tokens(identity_map).into_iter();
+        let customers = tokens.filter_map(|token| visit.signed(token).or_else(|| visit.token_holder(token)));
+        visitor.into_iter().chain(customers).chain(self.named_plainly(identity_map)).collect()
+    }
+
+    /// Returns the person of each identity that is no customer token.
+    pub(super) fn named_plainly(&self, identity_map: &Value) -> Vec<Person> {
         let ids = current_identities(identity_map).into_iter().filter_map(|identity| identity.at("id").as_id());
-        let named = ids.filter_map(|id| match id.starts_with(CustomerToken::PREFIX) {
-            true => self.visit.signed(&id),
-            false => self.visit.named(&id),
-        });
-        self.is_known.then(|| self.visit.visitor(&self.ecid)).into_iter().chain(named).collect()
+        ids.filter(|id| !id.starts_with(CustomerToken::PREFIX)).filter_map(|id| self.visit.named(&id)).collect()
     }
 }
 

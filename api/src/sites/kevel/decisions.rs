@@ -44,6 +44,7 @@ pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
     let is_new = key.is_none();
     let key = key.unwrap_or_else(|| format!("{NEW_USER}{:032x}", visit.draw_visitor(None)).into());
     let person = super::users::person(visit, &key);
+    let former = person.is_visitor().then(|| visit.token_holder(&key)).flatten();
 
     let explains = visit.has_key() && visit.ctx.headers.contains_key(EXPLAIN);
     let explain =
@@ -58,8 +59,9 @@ pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
     for (place, Group { context, slots }) in groups.into_iter().enumerate() {
         let beside = &answers[..];
         let blocked = blocked.clone();
-        let question =
-            Question { is_new, context, place, beside, explain, blocked, has_consent, ..Question::new(&person, slots) };
+        let shown = Vec::from_iter(former.clone());
+        let defaults = Question::new(&person, slots);
+        let question = Question { is_new, shown, context, place, beside, explain, blocked, has_consent, ..defaults };
         let offers = visit.decide(question).await;
         answers.push(offers);
     }

@@ -179,7 +179,7 @@ fn admit(visit: &Visit, person: &Person) -> Result<(), Problem> {
              \"profileAccess\": true from POST /api/v1/sites/SITE/customer-tokens"
                 .to_owned(),
         )),
-        Proof::Visitor | Proof::Claimed => Err(Problem::Unauthenticated(
+        Proof::Visitor | Proof::Claimed | Proof::Former => Err(Problem::Unauthenticated(
             "access to a profile requires the SDK's apiKey, or a valid customer token as userKey; on a server, set \
              apiKey to a Proffer API key, and for a page, get a token from POST /api/v1/sites/SITE/customer-tokens",
         )),

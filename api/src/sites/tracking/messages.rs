@@ -13,7 +13,6 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::model::metric::PROPERTIES;
 use proffer_engine::model::shop_event::ShopEvent;
 use proffer_engine::profile::apply::merging::Unmergeable;
-use proffer_engine::profile::apply::visitors::VISITOR_PREFIX;
 use proffer_engine::profile::command::Idempotency;
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::trust::Trust;
@@ -36,7 +35,7 @@ use crate::sites::json::{Lenient, members};
 use crate::sites::tracking::Action;
 use crate::sites::tracking::body::{self, Message, shortened};
 use crate::sites::tracking::shop::order_fields;
-use crate::sites::visit::{Limited, Person, Proof, Visit, too_many_calls};
+use crate::sites::visit::{Limited, Person, Proof, Visit, too_many_calls, visitor_profile};
 use crate::tokens::idempotency::call_key;
 use crate::wire::field::{fits, is_short};
 use crate::wire::value::Number;
@@ -270,7 +269,7 @@ impl Sender<'_> {
 
     /// Returns the profile id for an `anonymousId` that a server sends.
     fn servers_visitor(self, message: &Message, id: &str) -> Arc<str> {
-        format!("{VISITOR_PREFIX}{}:{id}", self.visitor_key(message).unwrap_or_default()).into()
+        visitor_profile(&self.visitor_key(message).unwrap_or_default(), id).0
     }
 
     /// Returns the person that `id` names. In a page, only a customer token names a customer.

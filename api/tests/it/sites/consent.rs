@@ -526,6 +526,65 @@ async fn a_former_token_beside_a_claimed_id_keeps_its_customers_opt_outs() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_opt_out_of_every_former_token_applies_in_every_protocol() {
+    let shop = Shop::plain().await;
+    let of_ben = shop.token("Alloy", json!({"customerId": "ben"})).await;
+    let of_ann = shop.token("Alloy", json!({})).await;
+    let for_web = shop.token("Web", json!({"expiresInSeconds": 60})).await;
+    let for_kevel = shop.token("Kevel", json!({"expiresInSeconds": 60})).await;
+    shop.node.ok("PUT", "/api/v1/sites/Alloy?wait=all", r#"{"tokenVersion": 1}"#).await;
+    shop.node.clock.advance(Duration::from_secs(61));
+
+    for expected in ["Bike", ""] {
+        for tokens in [[&of_ann, &of_ben], [&of_ben, &of_ann]] {
+            assert_eq!(shop.alloy(&[], json!({"CRM": tokens.map(|id| json!({"id": id}))})).await, expected);
+        }
+        assert_eq!(shop.hero(json!({"customer": for_web})).await.is_null(), expected.is_empty());
+        assert_eq!(ad_name(&shop.ads(&for_kevel, json!({})).await[0]), expected);
+
+        shop.opt_out("ann", "channel", Some("web")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_choice_in_alloy_reaches_every_identity_of_the_call() {
+    let shop = Shop::plain().await;
+    let revoked = shop.token("Alloy", json!({"customerId": "di"})).await;
+    let older = shop.token("Alloy", json!({})).await;
+    shop.node.ok("PUT", "/api/v1/sites/Alloy?wait=all", r#"{"tokenVersion": 1}"#).await;
+    let of_ann = shop.token("Alloy", json!({})).await;
+    let of_ben = shop.token("Alloy", json!({"customerId": "ben"})).await;
+
+    for (value, further, status) in [("out", &older, 200), ("in", &revoked, 200), ("out", &revoked, 401)] {
+        let mut body = choice("42", general(value));
+        body["identityMap"]["CRM"] = json!([further, &of_ann, &of_ben, "cy"].map(|id| json!({"id": id})));
+        assert_eq!(shop.post(SET_CONSENT, body).await.status, status);
+
+        for profile in ["ann", "ben", "visitor:stream:cy", "visitor:stream:42"] {
+            assert_eq!(shop.opt_outs(profile).await.len(), usize::from(value == "out"), "{profile}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_opt_outs_of_visitors_move_to_a_cluster_with_another_secret() {
+    let source = Shop::plain().await;
+    for browser in browsers() {
+        assert_eq!(super::visitors::opt_out(&source, &browser).await, 200);
+    }
+
+    // The digits come from `printf 'x%.0s' {1..250} | sha256sum`, so they depend on no secret.
+    let lines = source.exported().await;
+    assert!(summary(&lines).contains("visitor:23:086d4a1c293bde318dc1fec9a21b9d82 channel"), "{lines:?}");
+
+    let target = Shop::plain().await;
+    target.import_opt_outs(&lines).await;
+    for browser in browsers() {
+        assert_eq!(ad_name(&target.ads(&browser, json!({})).await[0]), "");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_opt_out_of_any_identity_of_an_alloy_call_applies() {
     for (trusts_claims, profile) in [(false, "visitor:stream:cy"), (true, "visitor:stream:cy"), (true, "cy")] {
         let shop = Shop::open(json!([]), json!({"trustClaimedIds": trusts_claims})).await;
