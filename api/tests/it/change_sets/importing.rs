@@ -420,3 +420,47 @@ async fn a_line_without_a_status_warns_that_its_entity_stays_paused() {
     let answer = shop.post("import", json!({"channels": [{"name": "web"}]})).await;
     assert!(answer.to_string().contains("STAYS PAUSED"), "{answer}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn lines_that_only_an_admin_may_change_do_not_stop_an_import_that_leaves_them_alone() {
+    let shop = Shop::open().await;
+    let mandatory = json!({"name": "Notice", "status": "active", "mandatory": true, "mandatoryReason": "Law",
+        "mandatoryApprovedBy": "Legal", "mandatoryExpiresAt": "2027-01-01T00:00:00Z"});
+    shop.import(json!({"offers": [mandatory], "sites": [{"name": "Shop", "kind": "proffer", "siteKey": "shop"}]}))
+        .await;
+
+    let site = shop.get("sites/Shop").await;
+    let mut file = Export::of(&shop.node).await.shuffled(&mut Choices::new(&[]));
+    let diff = shop.by(Role::Drafter, "POST", "import?dryRun=true&prune=true", file.clone()).await;
+    assert_eq!(diff.status, 200, "{}", diff.json());
+
+    file["offers"].as_array_mut().unwrap().push(json!({"name": "Added"}));
+    let applied = shop.by(Role::Editor, "POST", "import?replace=true&prune=true", file.clone()).await;
+    assert_eq!(applied.status, 200, "{}", applied.json());
+    assert_eq!(shop.get("offers/Added").await["name"], "Added");
+
+    let distrust = json!({"sites": [{"name": "Shop", "trustClaimedIds": false}]});
+    assert_eq!(shop.by(Role::Editor, "POST", "import", distrust).await.status, 200);
+
+    let restated = json!({"kind": "sites", "id": "Shop", "set": {"filterBots": true}});
+    let set =
+        shop.draft(Role::Editor, json!([restated, {"kind": "offers", "id": "Added", "set": {"priority": 7}}])).await;
+    let published = shop.act(Role::Editor, &set, "publish", Value::Null).await;
+    shop.act(Role::Editor, &published, "revert", Value::Null).await;
+    assert_eq!(shop.get("sites/Shop").await, site);
+
+    file["sites"][0]["filterBots"] = json!(false);
+    let refused = shop.by(Role::Editor, "POST", "import", file).await.json();
+    assert!(refused.to_string().contains("only an admin"), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rename_warns_if_a_rule_compares_such_names() {
+    let shop = Shop::open().await;
+    shop.import(json!({"categories": [{"id": "wine", "name": "Wine"}]})).await;
+    assert!(shop.put("categories/wine", json!({"name": "Wines"})).await["warnings"].is_null());
+
+    shop.post("guardrails", json!({"name": "No wine", "expression": "offer.category != 'Wines'"})).await;
+    let renamed = shop.put("categories/wine", json!({"name": "Drinks"})).await;
+    assert!(renamed["warnings"].to_string().contains("offer.category"), "{renamed}");
+}

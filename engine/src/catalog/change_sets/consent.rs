@@ -115,6 +115,7 @@ fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: &[Edit<'_>]
         warnings.push("further names change, and OPT-OUTS DO NOT FOLLOW A NAME; check each one".to_owned());
     }
 
+    warnings.extend(named().filter_map(|edit| compared_name(after, *edit)).take(NAMES_LISTED_MAX));
     warnings.extend(edits.iter().filter_map(|edit| abandoned_visitors(after, *edit)));
     warnings.extend(edits.iter().filter_map(|edit| separate_visitors(before, after, *edit)));
     warnings.extend(edits.iter().filter_map(|edit| unidentified_customers(before, *edit)));
@@ -157,6 +158,20 @@ fn freed_channel_name(after: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<
              use the new name in requests, and give the old name to no other channel",
             new.name(),
             old.name()
+        )
+    })
+}
+
+/// Returns a warning if rules or formulas may compare the old name of a category or a channel.
+fn compared_name(after: &TenantCatalog, (subject, old, new): Edit<'_>) -> Option<String> {
+    let fields = [(EntityKind::Category, "offer.category"), (EntityKind::Channel, "attributes.channel")];
+    let (_, field) = fields.into_iter().find(|(kind, _)| subject.kind() == Some(*kind) && old.exists())?;
+    after.index.is_any_read(|name| name == field).then(|| {
+        format!(
+            "a rule, guardrail or formula reads {field}, whose value {:?} becomes {:?}; \
+             update any that names the old value",
+            old.name(),
+            new.name()
         )
     })
 }

@@ -273,6 +273,11 @@ impl Run {
         }
 
         let applied = match self.apply_ops(runner, place, change, subject) {
+            // An export also has the entities that its reader may not change.
+            Err(Refusal::Forbidden(_)) if self.only_restates(runner, change, subject) => {
+                self.record(subject.clone(), Some(place));
+                Ok(subject.clone())
+            }
             // Publishing checks the authors' rights.
             Err(refusal @ Refusal::Forbidden(_)) if !self.publishes && !self.actor.admin => {
                 let reason = self.failure(place, change, subject, refusal).in_request().reason();
@@ -291,6 +296,18 @@ impl Run {
             self.content.put_change(place, (&resolved).into());
         }
         Ok(())
+    }
+
+    /// Returns true if a change only sets fields of an entity or a row to their present values.
+    fn only_restates(&self, runner: &Runner<'_>, change: &Change, subject: &Subject) -> bool {
+        let [op @ (Op::Update { .. } | Op::PutRow { .. })] = &change.ops(subject, false)[..] else { return false };
+        let admin = Actor { admin: true, ..self.actor.clone() };
+        let stamp = Stamp { actor: &admin, base: Some(&**self.base), ..runner.stamp };
+
+        let mut written = TenantCatalog::clone(&self.copy);
+        self.check(op).is_ok()
+            && written.write(op, &stamp).is_ok()
+            && Version::of(&written, subject).has_same_fields(&Version::of(&self.copy, subject))
     }
 
     pub(super) fn failure(&self, place: u32, change: &Change, subject: &Subject, refusal: Refusal) -> Failure {

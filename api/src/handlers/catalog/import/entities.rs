@@ -14,6 +14,7 @@ use super::flows::{PUBLISHED_CONFIG, defer_activation};
 use super::matching::Matcher;
 use super::patch::{keep_archived, make_patch};
 use super::plan::{Entry, Plan, Purpose};
+use crate::auth::access::{ADMIN, allows};
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::entities::new_id;
 use crate::wire::lines::{self, Line};
@@ -59,6 +60,10 @@ impl Plan {
             let name = text(&fields, if kind == EntityKind::Flow { "key" } else { "name" });
             let result = &mut self.results[batch];
             let (id, rank) = match matcher.claim(live, kind, text(&fields, "id"), name) {
+                Ok(Some(id)) if asks_for_trust(live, kind, &id, &fields) && !allows(ADMIN, &ctx.identity.roles) => {
+                    self.bad.add(line, vec![whole("only an admin may turn on trustClaimedIds")]);
+                    (id, None)
+                }
                 Ok(Some(id)) => {
                     let stored = live.numeric_id(kind, &id).map(f64::from);
                     result.has_other_numbers |= wanted_number(kind, &fields).is_some_and(|of| of.as_number() != stored);
@@ -108,6 +113,12 @@ impl Plan {
 
 fn text<'a>(fields: &'a Members, name: &str) -> Option<&'a str> {
     fields.get(name)?.as_text()
+}
+
+/// Returns true if a line turns on a site's `trustClaimedIds`. An admin's import ignores that, with a warning.
+fn asks_for_trust(live: &TenantCatalog, kind: EntityKind, id: &str, fields: &Members) -> bool {
+    let site = live.sites().by_id(id).filter(|_| kind == EntityKind::Site);
+    site.is_some_and(|site| !site.body.trust_claimed_ids) && fields.get("trustClaimedIds") == Some(&Value::Bool(true))
 }
 
 /// Removes and returns a line's creation order. A value that is no number stays, to be refused.

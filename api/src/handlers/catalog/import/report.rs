@@ -14,7 +14,7 @@ use super::answer::{Change, Imported};
 use super::body::SETTINGS;
 use super::flows::PUBLISHED_CONFIG;
 use super::plan::{Entry, Plan, Purpose};
-use crate::auth::access::{WRITE, allows};
+use crate::auth::access::{ADMIN, WRITE, allows};
 use crate::context::request::RequestContext;
 use crate::handlers::warnings;
 use crate::limits::IMPORT_CHANGES_MAX;
@@ -52,7 +52,7 @@ impl Plan {
                 result.count(entry, write, &|| (numbers(live), numbers(after)));
             } else if !write.is_change() {
                 if let (Some(patch), Purpose::Entity(kind)) = (&entry.revocation, entry.purpose)
-                    && allows(WRITE, &ctx.identity.roles)
+                    && may_revoke(ctx, kind, &entry.id)
                 {
                     result.count(entry, write, &|| (patch.clone(), patch.clone()));
                     self.repeated.push(Op::Update { kind, id: entry.id.clone(), patch: patch.clone(), expected: None });
@@ -156,6 +156,13 @@ impl Imported {
             ));
         }
     }
+}
+
+/// Returns true if the caller may exclude this offer, or revoke this site's trust, with a direct write.
+fn may_revoke(ctx: &RequestContext, kind: EntityKind, id: &str) -> bool {
+    let offer = ctx.view.catalog.offers().by_id(id).filter(|_| kind == EntityKind::Offer);
+    let needs_admin = offer.is_none_or(|offer| offer.body.mandatory);
+    allows(if needs_admin { ADMIN } else { WRITE }, &ctx.identity.roles)
 }
 
 /// Returns a warning if a scheduled set will change the subjects of imported lines.
