@@ -370,3 +370,35 @@ async fn a_forecast_refuses_a_new_period_of_a_running_global_cap() {
         assert_eq!(reply.status, status, "{}", String::from_utf8_lossy(&reply.bytes));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_set_warns_if_it_deletes_an_offer_whose_count_cannot_return() {
+    let shop = Shop::with_cap(json!({"scope": "global", "limit": 2, "countOn": "decision"})).await;
+    let set = shop.draft(Role::Admin, json!([{"kind": "offers", "id": "a", "delete": true, "force": true}])).await;
+    assert!(set["warnings"].to_string().contains("stops counting"), "{set}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_channel_keeps_its_name_while_that_decides_what_a_metric_counts() {
+    let shop = Shop::open().await;
+    let filters =
+        |name: &str| json!({"conditions": [{"conditions": [{"field": "channel", "operator": "eq", "value": name}]}]});
+    shop.import(json!({
+        "channels": [{"id": "c1", "name": "kiosk"}, {"id": "c2", "name": "fax"}],
+        "behavioral-metrics": [{"id": "m", "name": "m", "events": ["buy"], "filters": filters("kiosk")}],
+    }))
+    .await;
+
+    let rename = json!({"name": "terminal"});
+    assert_refused(&shop.by(Role::Admin, "PUT", "channels/c1", rename.clone()).await, 409, "would count other events");
+    let file = json!({"channels": [{"id": "c1", "name": "fax"}, {"id": "c2", "name": "kiosk"}]});
+    let swapped = shop.by(Role::Admin, "POST", "import", file).await.json();
+    assert!(swapped["lines"].to_string().contains("would count other events"), "{swapped}");
+    shop.put("channels/c2", json!({"name": "telex"})).await;
+
+    let metric = json!({"filters": filters("terminal"), "restart": true});
+    let changes = [("channels", "c1", rename), ("behavioral-metrics", "m", metric)];
+    shop.publish(json!(changes.map(|(kind, id, set)| json!({"kind": kind, "id": id, "set": set})))).await;
+    shop.report("events", json!({"customerId": "ann", "type": "buy", "channel": "terminal"})).await;
+    assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], 1);
+}

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::calendar::Calendar;
 use crate::catalog::change_sets::Subject;
 use crate::catalog::command::Op;
 use crate::catalog::kinds::{EntityKind, for_kind};
@@ -23,6 +24,7 @@ use crate::fields::fault::Fault;
 use crate::model::Status;
 use crate::model::category::CustomFieldType;
 use crate::model::creative::template;
+use crate::model::filter::FilterCondition;
 use crate::model::schema::SchemaEntity;
 use crate::value::Value;
 
@@ -45,8 +47,12 @@ pub(crate) enum Readers {
 pub(crate) fn may_have_readers(tenant: &TenantCatalog, op: &Op) -> bool {
     let sets = |patch: &Value, member: &str| patch.as_map().is_some_and(|members| members.contains_key(member));
     if let Op::Update { kind, id, patch, .. } = op {
-        let read =
-            [(EntityKind::Category, "customFields"), (EntityKind::Schema, "fields"), (EntityKind::Activity, "key")];
+        let read = [
+            (EntityKind::Category, "customFields"),
+            (EntityKind::Schema, "fields"),
+            (EntityKind::Activity, "key"),
+            (EntityKind::Channel, "name"),
+        ];
         return read.iter().any(|(owner, member)| owner == kind && sets(patch, member))
             || (*kind == EntityKind::Metric && sets(patch, "status"))
             || (*kind == EntityKind::Offer && may_lose_fields(tenant, id, patch));
@@ -99,8 +105,8 @@ pub(crate) fn readers_of(before: &TenantCatalog, after: &TenantCatalog, subject:
         EntityKind::Flow => of_flow(before, after, id),
         EntityKind::CodePool => of_pool(before, after, id),
         EntityKind::Metric => of_metric(before, after, id),
+        EntityKind::Channel => of_channel(before, after, id),
         EntityKind::SubCategory
-        | EntityKind::Channel
         | EntityKind::Collection
         | EntityKind::Rule
         | EntityKind::Policy
@@ -179,6 +185,12 @@ fn of_metric(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Option<
         kinds.extend([Rule, Guardrail, Model, Category, Creative]);
     }
     Some(kinds.into_iter().map(Readers::All).collect())
+}
+
+/// Returns the metrics if a channel was renamed, because their filters compare its name.
+fn of_channel(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Option<Vec<Readers>> {
+    let is_renamed = before.channels.by_id(id)?.body.name != after.channels.by_id(id)?.body.name;
+    is_renamed.then(|| vec![Readers::All(EntityKind::Metric)])
 }
 
 /// Returns the creatives of an offer that left its category, unless the category's deletion unlinked the offer.
@@ -289,6 +301,8 @@ pub(crate) fn new_fault(
         fault
     } else if let Some(fault) = lost_pool(before, after, reader, is_revert) {
         fault
+    } else if let Some(fault) = renamed_channel(before, after, reader) {
+        fault
     } else if reader.kind == EntityKind::Creative && has_lost_category(before, after, reader) {
         return None;
     } else {
@@ -366,6 +380,34 @@ fn lost_pool(before: &TenantCatalog, after: &TenantCatalog, reader: EntityRef, i
             pointer: "/content".to_owned(),
             message: "it shows {{promotion.code}}, but its offer has no code pool any longer".to_owned(),
         })
+}
+
+/// Returns the fault of a metric that keeps its counts, although its filter treats a channel's new name unlike the old.
+fn renamed_channel(before: &TenantCatalog, after: &TenantCatalog, reader: EntityRef) -> Option<Fault> {
+    if reader.kind != EntityKind::Metric {
+        return None;
+    }
+
+    let metric = &after.metrics.get(reader.key())?.body;
+    if before.metrics.get(reader.key())?.body.generation != metric.generation {
+        return None;
+    }
+
+    let calendar = Calendar::of(after.settings());
+    let conditions = metric.filters.as_ref()?.conditions().into_iter();
+    let of_channel: Vec<_> =
+        conditions.filter(|condition| condition.field == "channel").filter_map(FilterCondition::condition).collect();
+    let results = |name: &str| -> Vec<bool> {
+        of_channel.iter().map(|condition| condition.holds(&Value::text(name), &calendar)).collect()
+    };
+
+    let names =
+        before.channels.iter().filter_map(|old| Some((&old.body.name, &after.channels.get(old.key)?.body.name)));
+    let (old, new) = names.filter(|(old, new)| old != new).find(|(old, new)| results(old) != results(new))?;
+    Some(Fault {
+        pointer: "/filters".to_owned(),
+        message: format!("it would count other events once the channel {:?} is named {:?}", shown(old), shown(new)),
+    })
 }
 
 /// Returns the fault of a reader that still reads a removed column. Its own validation allows any attribute.

@@ -165,7 +165,10 @@ impl TenantCatalog {
 
         let has_past =
             kind == EntityKind::Offer && before.offers.is_id_used(id) && before.status(kind, id) != Some(Status::Draft);
-        let Some(offer) = self.offers.by_id(id).filter(|_| has_past) else { return Vec::new() };
+        // A deleted offer has no caps left.
+        let Some(offer) = self.offers.by_id(id).or(before.offers.by_id(id)).filter(|_| has_past) else {
+            return Vec::new();
+        };
 
         let known_ms = self.known_history_ms(offer.updated_at);
         let lacks_past = |cap: &&CapDefinition| cap.origin != CapOrigin::Codes && !cap.is_covered_by_history(known_ms);
