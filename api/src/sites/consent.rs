@@ -25,11 +25,15 @@ impl Visit {
         self.site.body.honor_gpc && self.ctx.headers.get_all("sec-gpc").iter().any(|value| value == "1")
     }
 
-    /// Returns one opt-out for each channel that the site's slots use.
+    /// Returns one opt-out for each channel that the site's slots use, or last used if it has none now.
     pub(super) fn opt_outs(&self) -> Vec<OptOut> {
         let catalog = &self.ctx.view.catalog;
         let mut channels: Vec<_> =
             self.slots().filter_map(|(_, activity)| channel_of_activity(catalog, activity.key)).collect();
+        if channels.is_empty() {
+            channels = catalog.last_channels_of_site(&self.site.id);
+        }
+
         channels.sort_unstable();
         channels.dedup();
         channels.into_iter().map(OptOut::Channel).collect()
@@ -57,7 +61,8 @@ impl Visit {
     /// Stores or lifts the person's opt-outs of the site's channels. If storing fails, the node retries after the call.
     ///
     /// # Errors
-    /// 403 if the profile is a known customer's and the caller has no proof, or if the caller is a bot. 429 and 503 as for any write.
+    /// 403 if the profile is a known customer's and the caller has no proof, or if the caller is a bot.
+    /// 409 for an opt-out if the site has never had a slot. 429 and 503 as for any write.
     pub(super) async fn set_consent(&self, person: &Person, is_given: bool) -> Result<(), Problem> {
         if person.proof == Proof::Claimed {
             return Err(Problem::Forbidden(
@@ -68,6 +73,10 @@ impl Visit {
         }
         if self.is_bot {
             return Err(bot_is_refused());
+        }
+        if !is_given && self.opt_outs().is_empty() {
+            let message = "the site has no slots, so there is no channel to opt out of; add a slot to the site";
+            return Err(Problem::Conflict { message: message.to_owned(), faults: Vec::new() });
         }
 
         let mut patch = ProfilePatch::default();

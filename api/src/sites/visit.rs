@@ -353,11 +353,16 @@ impl Visit {
         }
     }
 
+    /// Returns the visitor whom the plain id of `person` names if a page sends it to a site that trusts no claims.
+    /// A browser stores its opt-outs there.
+    pub(super) fn twin(&self, person: &Person) -> Option<Person> {
+        let has_plain_id = matches!(person.proof, Proof::Claimed | Proof::Key) && person.token_issued_at.is_none();
+        (has_plain_id && !person.is_visitor()).then(|| self.visitor(&person.customer.0))
+    }
+
     /// Returns everybody but `person` whose opt-outs apply to a call that also shows the ids of `shown`.
     pub(super) fn others(&self, person: &Person, shown: &[Person]) -> Vec<Person> {
-        // Before the site trusted claimed ids, the same id named a visitor.
-        let claimed = shown.iter().chain([person]).filter(|known| known.proof == Proof::Claimed);
-        let twins = claimed.map(|claimed| self.visitor(&claimed.customer.0));
+        let twins = shown.iter().chain([person]).filter_map(|known| self.twin(known));
 
         let mut others = Vec::<Person>::new();
         for other in shown.iter().cloned().chain(twins) {

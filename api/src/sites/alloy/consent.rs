@@ -34,8 +34,12 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
     let is_given = stated_consent.unwrap_or(!was_out);
 
     let tokens = identity::tokens(identity_map);
-    let customer = |token: &&str| if is_given { visit.signed(token) } else { visit.opting_out(token) };
-    let customers: Vec<_> = tokens.iter().filter_map(customer).collect();
+    let customers: Vec<_> = if is_given {
+        tokens.iter().filter_map(|token| visit.signed(token)).collect()
+    } else {
+        let signed_out = identity::signed_out_tokens(identity_map);
+        tokens.iter().chain(&signed_out).filter_map(|token| visit.opting_out(token)).collect()
+    };
 
     // A decision honors the opt-outs of all identities, so the choice must reach all of them.
     let mut people = customers.clone();
@@ -49,7 +53,9 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
     let mut failure = None;
     for person in people.iter().filter(|_| may_change) {
         match visit.set_consent(person, is_given).await {
-            Err(problem) if problem.retryable() && !person.proof.is_anonymous() => failure = Some(problem),
+            Err(problem) if (problem.retryable() || !is_given) && !person.proof.is_anonymous() => {
+                failure = Some(problem)
+            }
             Err(problem) if problem.retryable() && is_given && was_out => failure = Some(problem),
             // The cookie stops this browser's events while the node retries. An error would withhold the cookie.
             Ok(()) | Err(_) => {}

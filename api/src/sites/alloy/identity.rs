@@ -105,32 +105,50 @@ impl<'a> Browser<'a> {
         visitor.into_iter().chain(customers).chain(self.named_plainly(identity_map)).collect()
     }
 
-    /// Returns the person of each identity that is no customer token.
+    /// Returns the person of each identity that is neither a customer token nor the browser's own ECID.
     pub(super) fn named_plainly(&self, identity_map: &Value) -> Vec<Person> {
+        let ecids = identity_map.at(ECID).items().iter().filter_map(|identity| identity.at("id").as_person_id());
+        let browsers = ecids.filter(|ecid| *ecid != self.ecid).map(|ecid| self.visit.visitor(&ecid));
+
         let ids = current_identities(identity_map).into_iter().filter_map(|identity| identity.at("id").as_id());
-        ids.filter(|id| !id.starts_with(CustomerToken::PREFIX)).filter_map(|id| self.visit.named(&id)).collect()
+        let named = ids.filter(|id| !id.starts_with(CustomerToken::PREFIX)).filter_map(|id| self.visit.named(&id));
+        named.chain(browsers).collect()
     }
 }
 
-/// Returns the identities that may name the person: those with an id, except ECIDs and those that have signed out.
-fn current_identities(identity_map: &Value) -> Vec<&Value> {
+/// Returns the identities that have an id, except ECIDs.
+fn identities(identity_map: &Value) -> impl Iterator<Item = &Value> {
     let all = members(identity_map).filter(|(namespace, _)| *namespace != ECID).flat_map(|(_, ids)| ids.items());
-    all.filter(|identity| !is_logged_out(identity) && identity.at("id").as_person_id().is_some()).collect()
+    all.filter(|identity| identity.at("id").as_person_id().is_some())
+}
+
+/// Returns the identities that may name the person, which are those that have not signed out.
+fn current_identities(identity_map: &Value) -> Vec<&Value> {
+    identities(identity_map).filter(|identity| !is_logged_out(identity)).collect()
 }
 
 /// Refuses the `identity_map` at `pointer` if it has more identities than a call may read the opt-outs of.
 pub(super) fn check_count(identity_map: &Value, pointer: impl Display) -> Result<(), Problem> {
-    if current_identities(identity_map).len() > IDENTITIES_MAX {
-        let message = format!("must have at most {IDENTITIES_MAX} identities besides the ECID");
+    let further_ecids = identity_map.at(ECID).items().len().saturating_sub(1);
+    if identities(identity_map).count() + further_ecids > IDENTITIES_MAX {
+        let message = format!("must have at most {IDENTITIES_MAX} identities besides the first ECID");
         return Err(Problem::invalid(&pointer.to_string(), message));
     }
     Ok(())
 }
 
-/// Returns the customer tokens in `identity_map`, valid or not.
+/// Returns the customer tokens in `identity_map` that have not signed out, valid or not.
 pub(super) fn tokens(identity_map: &Value) -> Vec<&str> {
-    let ids = current_identities(identity_map).into_iter().filter_map(|identity| identity.at("id").as_text());
-    ids.filter(|id| id.starts_with(CustomerToken::PREFIX)).collect()
+    current_identities(identity_map).into_iter().filter_map(token_of).collect()
+}
+
+/// Returns the customer tokens in `identity_map` that have signed out, valid or not.
+pub(super) fn signed_out_tokens(identity_map: &Value) -> Vec<&str> {
+    identities(identity_map).filter(|identity| is_logged_out(identity)).filter_map(token_of).collect()
+}
+
+fn token_of(identity: &Value) -> Option<&str> {
+    identity.at("id").as_text().filter(|id| id.starts_with(CustomerToken::PREFIX))
 }
 
 /// Returns true if `identity_map` marks an identity as `loggedOut`.

@@ -105,7 +105,7 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
 
     let segment = |name: &str| Value::map([("addSegments", Value::list([Value::text(name)]))]);
     // Pages without a token keep a visitor's profile under the same key. A server that opts out or erases a user means both.
-    let twin = Some(visit.visitor(key)).filter(|twin| visit.has_key() && twin.customer != person.customer && !is_token);
+    let twin = visit.twin(&person).filter(|_| visit.has_key());
     let people: Vec<_> = twin.map(Person::with_key).into_iter().chain([person.clone()]).collect();
     let set_consent = async |is_given| {
         let mut result = Ok(());

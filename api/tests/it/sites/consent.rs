@@ -664,3 +664,54 @@ async fn a_call_over_the_rate_gets_no_fallback_after_an_opt_out_of_any_of_its_id
     assert_eq!(shop.hero(json!({"visitor": "w"})).await, Value::Null);
     assert_eq!(name(&shop.hero(json!({})).await), "Hello");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_out_on_a_site_without_slots_is_stored_for_its_last_channels_or_refused() {
+    let shop = Shop::plain().await;
+    let slots = shop.node.ok("GET", "/api/v1/sites/Kevel", "").await["slots"].take();
+    shop.node.ok("PUT", "/api/v1/sites/Kevel?wait=all", r#"{"slots": []}"#).await;
+    assert_eq!(super::visitors::opt_out(&shop, "kim").await, 200);
+    shop.node.ok("PUT", "/api/v1/sites/Kevel?wait=all", &json!({"slots": slots}).to_string()).await;
+    assert_eq!(shop.ads("kim", json!({})).await, json!([]));
+
+    let sites = json!({"sites": [
+        {"name": "Bare", "kind": "kevel", "siteKey": "24", "allowedOrigins": [ORIGIN]},
+        {"name": "Blank", "kind": "alloy", "siteKey": "blank", "orgId": "A@AdobeOrg", "allowedOrigins": [ORIGIN]},
+    ]});
+    shop.node.ok("POST", "/api/v1/import?wait=all", &sites.to_string()).await;
+    assert_eq!(shop.get("/udb/24/optout/i.gif?userKey=kim").await.status, 409);
+
+    let mut body = choice("42", general("out"));
+    body["identityMap"]["CRM"] = json!([{"id": shop.token("Blank", json!({})).await}]);
+    assert_eq!(shop.post("/ee/v1/privacy/set-consent?configId=blank", body).await.status, 409);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alloy_opt_out_reaches_a_signed_out_customer_and_every_ecid() {
+    let shop = Shop::plain().await;
+    let signed_out = json!([{"id": shop.token("Alloy", json!({})).await, "authenticatedState": "loggedOut"}]);
+
+    for (value, of_browser) in [("out", 1), ("in", 0)] {
+        let identity_map = json!({"ECID": [{"id": "7"}, {"id": "8"}], "CRM": signed_out});
+        shop.post(SET_CONSENT, json!({"consent": [general(value)], "identityMap": identity_map})).await;
+        assert_eq!(shop.opt_outs("ann").await.len(), 1);
+        assert_eq!(shop.opt_outs("visitor:stream:8").await.len(), of_browser);
+
+        let offer = shop.alloy(&[], json!({"ECID": [{"id": "9"}, {"id": "8"}]})).await;
+        assert_eq!(offer.is_empty(), value == "out");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_browsers_opt_out_holds_when_a_server_decides_with_the_same_user_key() {
+    let shop = Shop::plain().await;
+    let key = crate::node::key_of(Role::Channel);
+    let by_server = async |path, body| browse(&shop.node, "POST", path, &[("X-Adzerk-ApiKey", &key)], &body).await;
+    let request = json!({"placements": [{"networkId": 23, "adTypes": [5]}], "user": {"key": "ue1-a"}});
+
+    assert_eq!(super::visitors::opt_out(&shop, "ue1-a").await, 200);
+    assert!(by_server("/api/v2", request.clone()).await.json()["decisions"]["div0"].is_null());
+
+    by_server("/udb/23/consent?userKey=ue1-a", json!({"consent": {"gdpr": true}})).await;
+    assert_eq!(ad_name(&by_server("/api/v2", request).await.json()["decisions"]["div0"]), "Bike");
+}

@@ -12,6 +12,7 @@ use crate::catalog::tables::history::Replaced;
 use crate::catalog::tables::table::SharedMap;
 use crate::catalog::tenant::TenantCatalog;
 use crate::codec;
+use crate::keys::ChannelKey;
 use crate::model::activity::Activity;
 use crate::model::placement::Placement;
 use crate::model::site::Site;
@@ -133,8 +134,7 @@ impl<'a> Directory<'a> {
         let mut addresses = Vec::new();
         for (&(kind, id), entry) in &self.0 {
             let Some(visitor_key) = entry.visitor_key.filter(|_| !entry.targets.is_empty()) else { continue };
-            for field in [("id", id), ("visitorKey", visitor_key)] {
-                let hash = xxh3_64(&codec::encode(&(kind, field)));
+            for hash in [hash_of_site("id", id), hash_of_site("visitorKey", visitor_key)] {
                 let holder = (id, entry.name);
                 let channels = Vec::from_iter(self.channels(kind, id));
                 addresses.push(Address { kind, hash, holder, channels, common_channels: Vec::new() });
@@ -182,6 +182,10 @@ fn hash_of(kind: EntityKind, name: &str) -> u64 {
     xxh3_64(&codec::encode(&(kind, name)))
 }
 
+fn hash_of_site(field: &str, value: &str) -> u64 {
+    xxh3_64(&codec::encode(&(EntityKind::Site, (field, value))))
+}
+
 /// The field that a name matches, in the order in which requests try them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
@@ -211,6 +215,12 @@ fn site_entry<'a>(id: &'a str, body: &'a Site) -> Placed<'a> {
 }
 
 impl TenantCatalog {
+    /// Returns the channels that the site with this id had when it last had slots, unless they are deleted.
+    pub fn last_channels_of_site(&self, id: &str) -> Vec<ChannelKey> {
+        let ids = self.last_channels.get(&hash_of_site("id", id)).into_iter().flatten();
+        ids.filter_map(|id| self.channels().key_of(id)).collect()
+    }
+
     /// Returns true if a site with slots has ever had this `siteKey`.
     pub(crate) fn has_served(&self, site_key: &str) -> bool {
         self.last_channels.get(&hash_of(EntityKind::Site, site_key)).is_some()
