@@ -133,8 +133,11 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
     let outcomes = profile.interactions.iter().flat_map(|history| &history.outcomes);
     let counted = outcomes.filter(|of| !of.repeat && !of.has_order && ![IMPRESSION, OPT_OUT].contains(&of.outcome));
     let outcomes = counted.filter_map(|of| {
+        let record = record(of.at, of.outcome, of.offer)?;
+        let channel = catalog.channels().id_of(of.channel);
+        let placement_id = catalog.placements().id_of(of.placement);
         let value = of.value.map(|amount| money(amount.value));
-        Some(ListedRecord { value, withheld: of.withheld, ..record(of.at, of.outcome, of.offer)? })
+        Some(ListedRecord { channel, placement_id, value, withheld: of.withheld, ..record })
     });
 
     let mut of_orders = Vec::new();

@@ -304,6 +304,34 @@ async fn a_move_keeps_the_value_of_each_impression() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_move_keeps_the_channel_and_the_placement_of_each_outcome() {
+    let shops = [Shop::open().await, Shop::open().await, Shop::open().await];
+    for shop in &shops {
+        shop.import(json!({"placements": [{"id": "top", "name": "Top", "channelId": "web"}]})).await;
+        let on_top =
+            json!({"combinator": "and", "conditions": [{"field": "placementId", "operator": "eq", "value": "top"}]});
+        shop.import(json!({
+            "creatives": [{"name": "B", "offerId": "A", "channelId": "web", "placementId": "top", "status": "active"}],
+            "behavioral-metrics": [
+                {"name": "clicks", "outcomes": ["click"], "groupBy": ["channel"]},
+                {"name": "on_top", "outcomes": ["click"], "filters": on_top},
+            ],
+        }))
+        .await;
+    }
+
+    shops[0].report("respond", json!({"customerId": "ann", "creativeId": "B", "outcome": "click"})).await;
+    changes(&shops[0], &line(json!({"outcome": "click", "channel": "web"}))).await;
+    changes(&shops[0], &line(json!({"outcome": "click"}))).await;
+
+    for [old, new] in [[&shops[0], &shops[1]], [&shops[1], &shops[2]]] {
+        new.import(json!({"history": export(old).await})).await;
+        let metrics = new.get("profiles/ann").await["metrics"].take();
+        assert_eq!([&metrics["clicks"][0]["value"], &metrics["on_top"]], [2, 1]);
+    }
+}
+
 /// Returns Ann's history as it is exported at a later time. As in the command line, only equal records get numbers above 1.
 async fn export_at(time: &str, [old, new]: [&Shop; 2]) -> Vec<Value> {
     old.travel_to(time);

@@ -471,11 +471,10 @@ impl Respond {
 
     fn record(&self, now: Timestamp) -> OutcomeRecord {
         OutcomeRecord {
-            category: self.category,
             value: self.value,
             withheld: self.withheld,
             client_lag_ms: self.client_time.map_or(0, |sent_at| now.since_ms(sent_at)),
-            ..OutcomeRecord::new(now, self.offer, self.outcome)
+            ..OutcomeRecord::new(now, self.dimensions(), self.outcome)
         }
     }
 }

@@ -163,16 +163,15 @@ impl PastRecord {
             let creative = creative.unwrap_or(CreativeKey::NONE);
             let channel = channel.unwrap_or(ChannelKey::NONE);
             let placement = placement.unwrap_or(PlacementKey::NONE);
+            let shown = Dimensions { offer, category, creative, channel, placement };
             entry = if outcome.key == IMPRESSION {
-                let exposure = Exposure::new(at, offer, creative, channel, placement);
-                PastEntry::Impression(exposure.in_category(category), value.map(|amount| amount.value))
+                PastEntry::Impression(shown.at(at), value.map(|amount| amount.value))
             } else if order.is_some() {
-                let shown = Dimensions { offer, category, creative, channel, placement };
                 let uncounted = withheld.then_some(Uncounted::Holdout);
                 claim = Some(Claim { uncounted, ..Claim::new(shown, outcome.key, outcome.sentiment) });
                 PastEntry::None
             } else {
-                let record = OutcomeRecord { category, value, withheld, ..OutcomeRecord::new(at, offer, outcome.key) };
+                let record = OutcomeRecord { value, withheld, ..OutcomeRecord::new(at, shown, outcome.key) };
                 PastEntry::Outcome(record, outcome.sentiment == Sentiment::Positive && !withheld)
             };
         }

@@ -399,13 +399,12 @@ impl<'a> Balance<'a> {
 
     fn outcomes(&self) -> Vec<OutcomeRecord> {
         let record = |fact: &Fact, claim: Claim| OutcomeRecord {
-            category: claim.shown.category,
             client_lag_ms: claim.client_time.map_or(0, |sent_at| fact.at.since_ms(sent_at)),
             over_cap: claim.is_over_cap,
             repeat: claim.uncounted == Some(Uncounted::Repeat),
             has_order: true,
             withheld: claim.is_withheld(),
-            ..OutcomeRecord::new(fact.at, claim.shown.offer, claim.outcome)
+            ..OutcomeRecord::new(fact.at, claim.shown, claim.outcome)
         };
 
         let refunded = !self.stands;

@@ -29,7 +29,7 @@ impl Backfill {
     /// Counts the uses in `window` that are in the profile's history but not in the cap's counter. O(history).
     pub fn uses(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
         let in_history = match self.count_on {
-            // The history has no decisions, and no placements of outcomes. Such caps change only with a restart.
+            // Caps on decisions, and on the outcomes of one placement, change only with a restart.
             CountEvent::Decision => 0,
             CountEvent::Impression => self.impressions(profile, window, now),
             CountEvent::Outcome(_) if self.placement.is_some() => 0,

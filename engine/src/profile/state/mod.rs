@@ -39,6 +39,7 @@ use crate::profile::ledger::event_log::EventLog;
 use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::offer_facts::OfferFacts;
 use crate::profile::ledger::receipts::Receipts;
+use crate::profile::records::Dimensions;
 use crate::profile::state::by_cap::{ByCap, OfCap};
 use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::keyed::KeyedCalls;
@@ -246,6 +247,10 @@ pub struct OutcomeRecord {
     pub offer: OfferKey,
     /// The offer's category at the time of the outcome.
     pub category: Option<CategoryKey>,
+    /// The channel, or [`ChannelKey::NONE`].
+    pub channel: ChannelKey,
+    /// The placement, or [`PlacementKey::NONE`].
+    pub placement: PlacementKey,
     /// The outcome type.
     pub outcome: OutcomeKey,
     /// The monetary or other value of the outcome.
@@ -268,12 +273,14 @@ pub struct OutcomeRecord {
 }
 
 impl OutcomeRecord {
-    /// Returns the record of one outcome that counts, without a category or a value.
-    pub fn new(at: Timestamp, offer: OfferKey, outcome: OutcomeKey) -> Self {
+    /// Returns the record of one outcome that counts, without a value.
+    pub fn new(at: Timestamp, shown: Dimensions, outcome: OutcomeKey) -> Self {
         OutcomeRecord {
             at,
-            offer,
-            category: None,
+            offer: shown.offer,
+            category: shown.category,
+            channel: shown.channel,
+            placement: shown.placement,
             outcome,
             value: None,
             client_lag_ms: 0,

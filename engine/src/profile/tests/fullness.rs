@@ -312,6 +312,8 @@ impl Full {
             at: ago(many - index),
             offer: OfferKey(index),
             category: None,
+            channel: ChannelKey::NONE,
+            placement: PlacementKey::NONE,
             outcome: OutcomeKey(5),
             value: Some(Micros(1).into()),
             refunded: false,

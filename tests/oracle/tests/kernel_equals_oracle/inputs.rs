@@ -422,6 +422,8 @@ fn happen(
             at: ago(at, dice),
             offer,
             category,
+            channel: ChannelKey::NONE,
+            placement: PlacementKey::NONE,
             outcome: OutcomeKey(dice.pick(&[1, 2, 6, 10])),
             value: None,
             client_lag_ms: 0,

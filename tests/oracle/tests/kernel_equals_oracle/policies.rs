@@ -30,6 +30,8 @@ fn scene() -> Scene {
         at,
         offer,
         category,
+        channel: ChannelKey::NONE,
+        placement: PlacementKey::NONE,
         outcome: scene.catalog().outcomes().get("dismiss").expect("it is built in").key,
         value: None,
         client_lag_ms: 0,

@@ -451,6 +451,8 @@ fn describe<'a>(
                 outcome: names.outcome(of.outcome),
                 ids: EntityIds {
                     offer_id: names.offer(of.offer),
+                    channel_id: names.catalog.channels().id_of(of.channel),
+                    placement_id: names.catalog.placements().id_of(of.placement),
                     category_id: of.category.and_then(|category| names.catalog.categories().id_of(category)),
                     ..EntityIds::default()
                 },
