@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Shop;
-use super::orders::complete_order;
+use super::orders::{complete_order, export};
 use super::refunds::{event, outcome, with};
 use crate::decision_log::records;
 
@@ -88,6 +88,47 @@ async fn a_named_impression_brings_the_currency_of_a_decision_that_was_not_store
 
     shop.report("respond", outcome("1", 8_000)).await;
     assert_eq!(sums(&shop).await, [1, 1, 40]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_view_adds_its_value_once_to_the_impression_that_a_click_or_a_channel_has_implied() {
+    let open = async |mode: &str| {
+        let shop = Shop::open().await;
+        shop.put("channels/web", json!({"impressionMode": mode})).await;
+        shop.creative("banner", "A").await;
+
+        let having =
+            |operator: &str| json!({"combinator": "and", "conditions": [{"field": "value", "operator": operator}]});
+        let metrics = [
+            json!({"name": "views"}),
+            json!({"name": "paid", "aggregation": "sum"}),
+            json!({"name": "priced", "filters": having("is_not_null")}),
+            json!({"name": "free", "filters": having("is_null")}),
+        ];
+        let metrics = metrics.map(|metric| with(metric, json!({"outcomes": ["impression"]})));
+        shop.import(json!({"behavioral-metrics": metrics})).await;
+        shop
+    };
+
+    for mode in ["explicit", "implicit"] {
+        for outcomes in [["impression", "click", "impression"], ["click", "impression", "impression"]] {
+            let old = open(mode).await;
+            let id = old.recommend("ann").await["recommendationId"].take();
+            for outcome in outcomes {
+                let value = if outcome == "click" { 1 } else { 7 };
+                let body = json!({"customerId": "ann", "rank": 1, "outcome": outcome, "conversionValue": value});
+                old.node.clock.advance(Duration::from_secs(1));
+                old.report("respond", with(body, json!({"recommendationId": id}))).await;
+            }
+
+            let new = open(mode).await;
+            new.import(json!({"history": export(&old).await})).await;
+            for shop in [&old, &new] {
+                let metrics = shop.get("profiles/ann").await["metrics"].take();
+                assert_eq!(metrics, json!({"views": 1, "paid": 7, "priced": 1, "free": 0}), "{mode}, {outcomes:?}");
+            }
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

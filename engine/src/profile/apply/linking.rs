@@ -36,8 +36,8 @@ pub(super) struct Joined {
     pub(super) proposition: Option<PropositionId>,
     /// The proposition that has its first impression now. It can be another one, if an earlier impression has moved on.
     pub(super) newly_shown: Option<PropositionId>,
-    /// True if the outcome is an impression that another outcome of its proposition has implied.
-    pub(super) was_implied: bool,
+    /// The impression that the outcome confirms, with its metrics, if another outcome of its proposition has implied one.
+    pub(super) confirmed: Option<(Exposure, Arc<Implied>)>,
     /// True if the outcome has implied an impression.
     pub(super) has_implied: bool,
     /// The caller must hand these units to `return_spare`.
@@ -141,8 +141,9 @@ impl<L: StateReader> Draft<'_, L> {
                 && outcome.booked().is_some()
                 && outcome.proposition() == joined.proposition;
             if is_confirmed {
+                let seen = outcome.booked().map(|booked| outcome.shown.moved_to(booked.at));
+                joined.confirmed = seen.zip(outcome.implied.clone());
                 outcome.set_booked(None);
-                joined.was_implied = true;
             }
 
             if self.update_implied(id, profile, outcome, link, (&mut joined.spare, answer)) {

@@ -18,7 +18,7 @@ use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
 use crate::profile::ledger::offer_facts::{Evidence, Implied, OutcomeFact, PropositionFact, PropositionId, Review};
 use crate::profile::records::{Dimensions, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::{Feed, Trigger};
-use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile, Reservation};
+use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::KeyKind;
 use crate::profile::tallies::evidence::Observation;
@@ -91,8 +91,10 @@ impl<L: StateReader> Draft<'_, L> {
         if !repeat && !respond.withheld {
             let joined = self.join(id, profile, respond, now, &mut answer)?;
             logged.proposition = joined.proposition;
-            answer.repeat = joined.was_implied;
+            answer.repeat = joined.confirmed.is_some();
             charge = self.count(profile, respond, joined, &mut answer);
+        } else if repeat && respond.outcome == IMPRESSION && respond.value.is_some() {
+            profile.confirm_decisions_impression(respond, now);
         } else if !repeat && respond.holdouts.is_some() {
             let fact = respond.implying_fact(self.origin(), now);
             profile.interactions.get_or_insert_default().offers.change_withheld(|list| list.push(fact));
@@ -200,7 +202,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::NotProposed);
         }
 
-        let is_reported = respond.outcome == IMPRESSION && !joined.was_implied;
+        let is_reported = respond.outcome == IMPRESSION && joined.confirmed.is_none();
         let lacks_unit = |unit: &CapTake| {
             let TakeAccount::Global { account, .. } = unit.account else { return false };
             let is_own = |held: &Reservation| Some((held.decision, held.rank)) == joined.proposition;
@@ -264,19 +266,21 @@ impl<L: StateReader> Draft<'_, L> {
                 profile.book_new_outcome(now, units, charge);
             }
             profile.update_metrics(&respond.metrics, Trigger::Itself, now);
-        } else if !joined.was_implied {
+        } else if let Some((seen, implied)) = &joined.confirmed {
+            profile.confirm_impression(*seen, &implied.feeds, respond, now);
+        } else {
             let shown = joined.newly_shown.or(joined.proposition);
             let subject = (respond.offer, shown, CountEvent::Impression);
             charge = self.use_cap_units(profile, &respond.counts, subject, &mut joined.spare, answer).0;
 
             let seen = respond.dimensions().at(now);
             let value = respond.value.map(|amount| amount.value);
-            profile.count_impression(seen, shown, respond.metrics.feeds.iter());
+            profile.count_impression(seen, shown, respond.own_feeds());
             profile.interactions.get_or_insert_default().note_impression_value(seen, value);
         }
         self.return_spare(joined.spare);
 
-        if respond.sentiment == Sentiment::Positive && !joined.was_implied {
+        if respond.sentiment == Sentiment::Positive && joined.confirmed.is_none() {
             profile.interactions.get_or_insert_default().note_positive(respond.offer, now);
         }
         charge
@@ -394,6 +398,47 @@ impl<L: StateReader> Draft<'_, L> {
     }
 }
 
+impl Profile {
+    /// Gives an implied impression the place and the value of the `view` that confirms it. It keeps its time and its units.
+    /// `counted` are the metrics that have counted it so far.
+    fn confirm_impression(&mut self, implied: Exposure, counted: &[Feed], view: &Respond, now: Timestamp) {
+        let at = implied.at();
+        let seen = view.dimensions().at(at);
+        if seen.identity() != implied.identity() {
+            self.retract_exposure(implied);
+            self.insert_exposure(seen);
+        }
+
+        let history = self.interactions.get_or_insert_default();
+        history.note_impression_value(seen, view.value.map(|amount| amount.value));
+
+        let is_lost = |feed: &&Feed| view.own_feeds().all(|own| own.series() != feed.series());
+        for feed in counted.iter().filter(is_lost).filter(|feed| feed.window.still_counts(at, now)) {
+            history.metrics.retract(feed, at);
+        }
+
+        let is_gained = |feed: &&Feed| counted.iter().all(|known| known.series() != feed.series());
+        for feed in view.own_feeds().filter(is_gained).filter(|feed| feed.window.still_counts(at, now)) {
+            history.metrics.feed(feed, at);
+        }
+    }
+
+    /// Gives the value of `view` to the impression that its decision has implied, unless that has one.
+    fn confirm_decisions_impression(&mut self, view: &Respond, now: Timestamp) {
+        let facts = &mut self.interactions.get_or_insert_default().offers;
+        let is_meant = |known: &OutcomeFact| {
+            known.awaits_value && known.shown.offer == view.offer && known.proposition() == view.proposition
+        };
+        let Some(index) = facts.outcomes().iter().position(is_meant) else { return };
+
+        let implied = facts.outcomes()[index].shown;
+        facts.change_outcomes(|list| list[index].awaits_value = false);
+
+        let counted = view.metrics.feeds.iter().filter(|feed| feed.trigger != Trigger::Itself);
+        self.confirm_impression(implied, &Vec::from_iter(counted.cloned()), view, now);
+    }
+}
+
 impl Implied {
     /// Returns the impression that an outcome with these caps and metrics can imply.
     pub(super) fn new(origin: Origin, caps: &[CapTake], feeds: &[Feed]) -> Arc<Self> {
@@ -408,6 +453,11 @@ impl Respond {
     fn revenue(&self) -> Micros {
         let earns = self.order.is_none() && self.outcome != IMPRESSION && self.sentiment != Sentiment::Negative;
         self.value.filter(|_| earns).unwrap_or_default().value
+    }
+
+    /// Returns the metrics that count the outcome itself.
+    fn own_feeds(&self) -> impl Iterator<Item = &Feed> {
+        self.metrics.feeds.iter().filter(|feed| feed.trigger == Trigger::Itself)
     }
 
     /// Returns the day of the decision.

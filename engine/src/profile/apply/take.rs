@@ -458,8 +458,10 @@ impl<L: StateReader> Draft<'_, L> {
 
         // The proposition is newer than all outcomes, so its impression changes no other link.
         let proposition = (take.decision, rank);
+        let mut impression = OutcomeFact::new(exposure, IMPRESSION, Some(proposition), take.answerable_until);
+        impression.awaits_value = true;
         let facts = &mut profile.interactions.get_or_insert_default().offers;
-        facts.add_outcome(OutcomeFact::new(exposure, IMPRESSION, Some(proposition), take.answerable_until));
+        facts.add_outcome(impression);
 
         let offer = shown.offer;
         let day = Day::of(self.now());

@@ -101,13 +101,17 @@ pub fn measure_respond(
         placement: Some(respond.placement).filter(|placement| *placement != PlacementKey::NONE),
         properties: None,
     };
+
+    // An outcome may imply an impression, and a view may add its value to an implied one. Only `apply` knows.
     let mut feeds = Vec::new();
-    // An outcome may imply an impression: whether it does, `apply` knows.
-    let shown = MetricEvent { value: value.filter(|_| respond.outcome == IMPRESSION), ..happening("impression") };
-    feeds_of(catalog, &shown, Trigger::Impression(0), at, &mut feeds);
-    if let Some(word) = catalog.outcomes().word(respond.outcome).filter(|_| respond.outcome != IMPRESSION) {
+    if respond.outcome != IMPRESSION || value.is_some() {
+        let implied = MetricEvent { value: None, ..happening("impression") };
+        feeds_of(catalog, &implied, Trigger::Impression(0), at, &mut feeds);
+    }
+    if let Some(word) = catalog.outcomes().word(respond.outcome) {
         feeds_of(catalog, &happening(word), Trigger::Itself, at, &mut feeds);
     }
+
     if !feeds.is_empty() {
         respond.metrics = MetricUpdates { feeds, deleted: gone(catalog, profile) };
     }

@@ -70,6 +70,8 @@ pub struct OutcomeFact {
     pub is_named: bool,
     /// True if the outcome may join only propositions of its own channel.
     pub(crate) is_bound: bool,
+    /// True for an impression that its decision has implied, until a view gives it a value.
+    pub(crate) awaits_value: bool,
     /// The hash of the outcome's order.
     pub(crate) order: Option<NonZeroU64>,
     /// The end of the outcome window. The fact is dropped earlier together with its proposition.
@@ -181,6 +183,7 @@ impl OutcomeFact {
             outcome,
             is_named,
             is_bound: false,
+            awaits_value: false,
             order: None,
             until,
             implied: None,

@@ -73,8 +73,8 @@ impl Feed {
 /// The part of a command that triggers a metric update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Trigger {
-    /// The metric is updated when the proposition with this rank is recorded as shown. In a `respond` call, the rank is
-    /// 0.
+    /// The metric is updated when the proposition with this rank gets an implied impression. In a `respond` call, the
+    /// rank is 0.
     Impression(u16),
     /// The metric is updated when the outcome or event itself is counted.
     Itself,
