@@ -15,7 +15,7 @@ use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OptOut, OutcomeKey, PlacementKey, Revision,
     SchemaKey, ShardId, TenantId,
 };
-use proffer_engine::model::settings::currency::{Amount, Currency};
+use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::profile::apply;
 use proffer_engine::profile::command::decision::{Decision, RemovalReason};
 use proffer_engine::profile::command::trust::Trust;
@@ -397,8 +397,6 @@ pub struct RespondRequest {
     pub proposition: Option<(DecisionId, u16)>,
     /// Time of the proposition's decision. Set if and only if `proposition` is set.
     pub decided_at: Option<Timestamp>,
-    /// The currency that the request for that decision named.
-    pub decision_currency: Option<Currency>,
     /// The offer that was shown.
     pub offer: OfferKey,
     /// The creative that was shown, or `NONE`.

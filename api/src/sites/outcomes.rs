@@ -135,7 +135,6 @@ impl Visit {
                 customer: decision.customer.clone(),
                 proposition: Some((decision.id, *rank)),
                 decided_at: Some(decision.at),
-                decision_currency: None,
                 offer: shown.offer,
                 creative: shown.creative,
                 channel: shown.channel,

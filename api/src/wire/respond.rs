@@ -30,7 +30,8 @@ record! {
         pub order_id: Option<Name> => "orderId" = None,
         /// Identifies a refund of the order, so that the refund counts once. Without a value, it cancels the rest of the order.
         pub refund_id: Option<Name> => "refundId" = None,
-        /// The currency of the value, such as `JPY`. The default is the tenant's reporting currency, or for a refund the order's currency.
+        /// The currency of the value, such as `JPY`. The default is that of the named decision, or else the reporting currency.
+        /// A refund has the currency of its order.
         pub currency: Option<Currency> => "currency" = None,
         /// The client's time of the outcome. It is stored, but counts and windows use the time of arrival.
         pub timestamp: Option<String> => "timestamp" = None,

@@ -10,7 +10,7 @@ use proffer_engine::profile::command::measuring::{EventRequest, measure_event, m
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{CapTake, CountEvent, Leader, MergeStep, ShardOp, TakeAccount};
+use proffer_engine::profile::command::{CapTake, CountEvent, Leader, ShardOp, TakeAccount};
 use proffer_engine::profile::ledger::facts::{Order, OrderFacts};
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
@@ -142,12 +142,6 @@ impl ShardLeader {
             {
                 update.removed.extend(profile.ended_codes(&view.catalog));
             }
-        } else if let ShardOp::Merge(merge) = op {
-            if let MergeStep::Receive(transfer) = &mut merge.step
-                && let Some(view) = self.context.views.tenant(&merge.tenant)
-            {
-                transfer.rates = view.catalog.settings().all_rates();
-            }
         } else if let ShardOp::PatchProfile { tenant, customer, patch } = op
             && let Some(at) = patch.as_of
             && let (id, digest) = identify(tenant, customer)
@@ -249,14 +243,7 @@ impl ShardLeader {
         let proposition = request.proposition.zip(request.decided_at).map(|((decision, rank), decided_at)| {
             let answerable_until = decided_at.plus_ms(window_ms);
             let evidence = request.evidence && !may_be_replay;
-            planning::Proposed {
-                decision,
-                rank,
-                decided_at,
-                decision_currency: request.decision_currency,
-                answerable_until,
-                evidence,
-            }
+            planning::Proposed { decision, rank, decided_at, answerable_until, evidence }
         });
         let planned = planning::RespondRequest {
             tenant: request.tenant.clone(),

@@ -148,7 +148,6 @@ async fn buy(
         customer: customer(number),
         proposition: None,
         decided_at: None,
-        decision_currency: None,
         offer,
         creative: CreativeKey::NONE,
         channel: ChannelKey::NONE,

@@ -231,7 +231,6 @@ pub(super) async fn impression(
         customer: customer(number),
         proposition: decided.map(|(id, _)| (id, 1)),
         decided_at: decided.map(|(_, at)| at),
-        decision_currency: None,
         offer,
         creative: CreativeKey::NONE,
         channel: ChannelKey::NONE,

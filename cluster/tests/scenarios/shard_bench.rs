@@ -190,7 +190,6 @@ impl Bench {
             customer: customer(number),
             proposition: None,
             decided_at: None,
-            decision_currency: None,
             offer,
             creative: CreativeKey::NONE,
             channel: ChannelKey::NONE,

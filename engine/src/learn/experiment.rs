@@ -176,7 +176,6 @@ mod tests {
             stratum: None,
             source: Default::default(),
             currencies: Default::default(),
-            currency: None,
             windows,
             reactions,
         }

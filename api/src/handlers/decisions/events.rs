@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use proffer_cluster::requests::{Call, Responded};
 use proffer_engine::fields::fault::Faults;
-use proffer_engine::keys::{ChannelKey, CustomerId, OfferKey};
+use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::measuring::{EventRequest, NUMBER_MAX};
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::orders::{MissingOrder, Reported, lacks_currency, refuse_null_refund, stored_currency};
+use crate::handlers::decisions::orders::{MissingOrder, Reported, refuse_null_refund};
 use crate::handlers::decisions::respond::{open, timestamp};
 use crate::handlers::warnings;
 use crate::problem::Problem;
@@ -44,7 +44,7 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: Event = typed(&value)?;
     let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
-    let request = read(&ctx, body, &key, Promotion::default()).await?;
+    let request = read(&ctx, body, &key, None).await?;
     refuse_null_refund(&value, "value", request.order.as_ref())?;
     ctx.note_customer(&request.customer);
 
@@ -72,19 +72,13 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, waiting_for_order, ignored, warnings }))
 }
 
-/// The offer and the decision that a tracking message points to.
-#[derive(Default)]
-pub(crate) struct Promotion {
-    pub(crate) offer: Option<OfferKey>,
-    pub(crate) recommendation_id: Option<Arc<str>>,
-}
-
 /// Resolves the names in an event, and checks its order. `key` is the default id of a refund.
+/// A tracking message may name a decision, which gives a purchase its currency.
 pub(crate) async fn read(
     ctx: &RequestContext,
     body: Event,
     key: &str,
-    promotion: Promotion,
+    recommendation_id: Option<&str>,
 ) -> Result<EventRequest, Problem> {
     let catalog = &*ctx.view.catalog;
     let mut faults = Faults::new();
@@ -106,22 +100,16 @@ pub(crate) async fn read(
     let at = timestamp(body.timestamp.as_deref(), None, ctx.now(), &mut faults);
 
     let customer = CustomerId(body.customer_id.0);
-    let is_purchase = order.is_some() && catalog.settings().is_purchase(&body.event_type.0);
-    if is_purchase && faults.is_empty() && lacks_currency(ctx, value, body.currency, Some(&properties)) {
-        let token = match &promotion.recommendation_id {
-            Some(id) => Some(open(ctx, "/recommendationId", id, (&customer, &customer)).await),
-            None => None,
-        };
-        let decision_currency = match token {
-            Some(Ok(token)) => token.currency,
-            Some(Err(problem)) if problem.retryable() => return Err(problem),
+    let is_purchase = catalog.settings().is_purchase(&body.event_type.0);
+    let lacks_currency = is_purchase && faults.is_empty() && order.as_ref().is_some_and(|order| order.lacks_currency);
+    if let Some(id) = recommendation_id.filter(|_| lacks_currency) {
+        let decision_currency = match open(ctx, "/recommendationId", id, (&customer, &customer)).await {
+            Ok(token) => token.currency,
+            Err(problem) if problem.retryable() => return Err(problem),
             // An order counts even if its promotion is refused.
-            Some(Err(_)) | None => {
-                order.iter_mut().for_each(|order| order.lacks_currency = true);
-                stored_currency(ctx, &customer, offer.or(promotion.offer), ChannelKey::NONE).await?
-            }
+            Err(_) => None,
         };
-        value = Reported { decision_currency, ..reported }.read(catalog.settings(), key, &mut faults).0;
+        (value, order) = Reported { decision_currency, ..reported }.read(catalog.settings(), key, &mut faults);
     }
     Problem::check(faults)?;
 

@@ -3,12 +3,11 @@
 use proffer_engine::expr::readable;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
-use proffer_engine::keys::{ChannelKey, CustomerId, OfferKey};
+use proffer_engine::keys::CustomerId;
 use proffer_engine::model::settings::Settings;
 use proffer_engine::model::settings::currency::{Amount, Currency};
 use proffer_engine::profile::command::measuring::micros;
 use proffer_engine::profile::ledger::facts::{Order, OrderReport, RefundId};
-use proffer_engine::time::Timestamp;
 use proffer_engine::value::{Members, Value};
 
 use crate::context::request::RequestContext;
@@ -66,36 +65,12 @@ impl MissingOrder {
     }
 }
 
-/// Returns true if `value` is no refund, and its sender has left its currency open in a tenant that converts values.
-pub(super) fn lacks_currency(
-    ctx: &RequestContext,
-    value: Option<Amount>,
-    currency: Option<Currency>,
-    details: Option<&Members>,
-) -> bool {
-    ctx.view.catalog.settings().reporting_currency.is_some()
-        && value.is_some_and(|amount| amount.original.0 > 0)
-        && currency.is_none()
-        && details.and_then(|details| details.get("currency")).is_none_or(Value::is_missing)
-}
-
-/// Returns the currency of the customer's decisions, for a value that names no decision.
-pub(super) async fn stored_currency(
-    ctx: &RequestContext,
-    customer: &CustomerId,
-    offer: Option<OfferKey>,
-    channel: ChannelKey,
-) -> Result<Option<Currency>, Problem> {
-    let profile = Box::pin(ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline)).await?.profile;
-    Ok(profile.and_then(|profile| profile.interactions?.currency_for(offer, channel, Timestamp::FOREVER)))
-}
-
 /// The amount, currency, order id and refund id in the body of an outcome or event.
 pub(crate) struct Reported<'a> {
     /// The JSON field name of the amount, the amount, and its maximum absolute value.
     pub(crate) value: (&'static str, Option<f64>, f64),
     pub(crate) currency: Option<Currency>,
-    /// The currency of the decision that the value belongs to.
+    /// The currency of the decision that the call names.
     pub(crate) decision_currency: Option<Currency>,
     pub(crate) order_id: Option<&'a Name>,
     pub(crate) refund_id: Option<&'a Name>,
@@ -151,13 +126,17 @@ impl Reported<'_> {
         // A refund is in the currency of its order.
         let decision_currency = self.decision_currency.filter(|_| !is_refund);
         let limited = Reported { value: (member, value, limit), decision_currency, ..*self };
-        let amount = limited.amount(settings, faults).map(|amount| match amount.currency {
-            None if !is_refund => Amount { currency: settings.reporting_currency, ..amount },
-            Some(_) | None => amount,
-        });
+        let mut amount = limited.amount(settings, faults);
+
+        let mut lacks_currency = false;
+        if let Some(amount) = amount.as_mut().filter(|amount| amount.currency.is_none() && !is_refund) {
+            amount.currency = settings.reporting_currency;
+            lacks_currency = amount.currency.is_some();
+        }
+
         let refund =
             refund_id.map(RefundId::Given).or_else(|| is_refund.then(|| RefundId::Key(idempotency_key.to_owned())));
-        (amount, order_id.map(|id| OrderReport { id, refund, is_mention: false, lacks_currency: false }))
+        (amount, order_id.map(|id| OrderReport { id, refund, is_mention: false, lacks_currency }))
     }
 
     fn detail(&self, name: &str) -> Option<&Value> {

@@ -9,7 +9,6 @@ use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT, REDEMPTION};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut, PlacementKey};
 use proffer_engine::model::settings::Sentiment;
-use proffer_engine::model::settings::currency::Currency;
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::{DecisionId, Release as ReleaseRequest};
 use proffer_engine::time::Timestamp;
@@ -17,7 +16,7 @@ use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::orders::{MissingOrder, Reported, lacks_currency, refuse_null_refund, stored_currency};
+use crate::handlers::decisions::orders::{MissingOrder, Reported, refuse_null_refund};
 use crate::limits::{CONVERSION_VALUE_MAX, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
 use crate::response::json_ok;
@@ -83,24 +82,10 @@ pub(crate) async fn read(ctx: &RequestContext, body: &Respond, key: &str) -> Res
     let revision = token.as_ref().map_or(ctx.view.revision, |token| token.revision);
     let newer = ctx.handle().view_since(&ctx.view, revision, Instant::now() + REVISION_WAIT).await;
     let catalog = &newer.as_ref().unwrap_or(&ctx.view).catalog;
-    let resolve = |currency, customer| {
-        // A node that lags may not know a name yet. The client has to try again, and must not drop the outcome.
-        outcome(ctx, catalog, body, key, token.as_ref(), currency, customer)
-            .map_err(|problem| newer.clone().err().map_or(problem, Problem::from))
-    };
 
-    let request = resolve(token.as_ref().and_then(|token| token.currency), customer)?;
-    let details = body.outcome_details.as_ref().and_then(Value::as_map);
-    if token.is_some() || !lacks_currency(ctx, request.value, body.currency, details) {
-        return Ok(request);
-    }
-
-    // A purchase may follow an offer on any channel.
-    let channel = if request.order.is_some() { ChannelKey::NONE } else { request.channel };
-    let currency = stored_currency(ctx, &request.customer, Some(request.offer), channel).await?;
-    let mut request = resolve(currency, request.customer)?;
-    request.order.iter_mut().for_each(|order| order.lacks_currency = true);
-    Ok(request)
+    // A node that lags may not know a name yet. The client has to try again, and must not drop the outcome.
+    let request = outcome(ctx, catalog, body, key, token.as_ref(), customer);
+    request.map_err(|problem| newer.clone().err().map_or(problem, Problem::from))
 }
 
 /// The offer, creative, channel and placement that an outcome refers to.
@@ -122,7 +107,6 @@ fn outcome(
     body: &Respond,
     key: &str,
     token: Option<&Token>,
-    decision_currency: Option<Currency>,
     customer: CustomerId,
 ) -> Result<RespondRequest, Problem> {
     let mut faults = Faults::new();
@@ -148,7 +132,7 @@ fn outcome(
     let reported = Reported {
         value: ("conversionValue", body.conversion_value, CONVERSION_VALUE_MAX),
         currency: body.currency,
-        decision_currency,
+        decision_currency: token.and_then(|token| token.currency),
         order_id: body.order_id.as_ref(),
         refund_id: body.refund_id.as_ref(),
         details: ("outcomeDetails", body.outcome_details.as_ref().and_then(Value::as_map)),
@@ -179,7 +163,6 @@ fn outcome(
         customer,
         proposition: shown.proposition,
         decided_at,
-        decision_currency,
         offer: shown.offer,
         creative: shown.creative,
         channel: shown.channel,

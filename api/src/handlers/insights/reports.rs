@@ -377,7 +377,7 @@ pub(super) fn currency_note(settings: &Settings, named: impl Iterator<Item = Cur
         }
         Some(own) => format!(
             "Some decisions named another currency than {own}. A value without a currency or a recommendationId counts \
-             as {own}, unless the customer's profile has its decision. Send the currency, or set keepPropositions."
+             as {own}. Send the currency with each value."
         ),
     })
 }

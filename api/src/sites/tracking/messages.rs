@@ -409,9 +409,7 @@ impl Sender<'_> {
         ]);
 
         let recommendation_id = properties.at("recommendationId").as_id().filter(|_| self.page.is_none());
-        let offer = if shop == Some(ShopEvent::Completed) { self.main_offer(properties) } else { None };
-        let promotion = events::Promotion { offer, recommendation_id };
-        let event = events::read(ctx, typed(&Value::map(body))?, &message.id, promotion).await?;
+        let event = events::read(ctx, typed(&Value::map(body))?, &message.id, recommendation_id.as_deref()).await?;
         let event = EventRequest { at: Some(at), ..event };
 
         self.check_listed(message, &event, shop, &person)?;

@@ -183,7 +183,7 @@ impl Sender<'_> {
     }
 
     /// Returns the offer that an order names, or else the first that it lists.
-    pub(super) fn main_offer(self, properties: &Value) -> Option<OfferKey> {
+    fn main_offer(self, properties: &Value) -> Option<OfferKey> {
         let listed =
             || offers_of_order(&self.ctx.view.catalog, properties).into_iter().find(|offer| self.may_claim(*offer));
         self.promoted_offer(properties).or_else(listed)

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proffer_cluster::ports::clock::Clock;
 use proffer_engine::catalog::Role;
-use proffer_oracle::ledger::{Entry, Fact, Ledger, Numbers};
+use proffer_oracle::ledger::{EXCHANGE_RATE, Entry, Fact, Ledger, Numbers};
 use serde_json::{Value, json};
 
 use super::catalog::{Edit, catalog};
@@ -28,6 +28,8 @@ type Verdict = Result<(), String>;
 
 async fn start_node() -> Node {
     let node = Node::start().await;
+    let settings = json!({"reportingCurrency": "EUR", "exchangeRates": {"GBP": EXCHANGE_RATE}});
+    node.ok("PUT", "/api/v1/settings", &settings.to_string()).await;
     node.ok("POST", "/api/v1/import", &catalog().to_string()).await;
     node.ok("POST", "/api/v1/decision-flows/publish", r#"{"id": "test"}"#).await;
 

@@ -83,6 +83,8 @@ pub enum Feature {
     Pages,
     /// Such a page sends views, clicks, events and orders with Segment's SDK.
     PageTracking,
+    /// A server's decision names another currency than the reporting one.
+    Currencies,
 }
 
 /// All features. The law holds for any mix of them.
@@ -120,6 +122,7 @@ pub const FEATURES: &[Feature] = &[
     Edits,
     Pages,
     PageTracking,
+    Currencies,
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -335,7 +338,10 @@ impl Generator<'_> {
         let offer = *self.choices.pick(&OFFERS);
         let arm = arm_of(customer);
         let route = if self.rarely_draws(Pages) { Route::Page(*self.choices.pick(&PROTOCOLS)) } else { Route::Api };
-        let proposition = self.send(customer, route, None, Fact::Proposition { offer, arm });
+
+        // A draw would change the histories of the seeds that once failed.
+        let is_foreign = self.features.contains(&Currencies) && route == Route::Api && self.last_key.is_multiple_of(2);
+        let proposition = self.send(customer, route, None, Fact::Proposition { offer, arm, is_foreign });
 
         for action in [Action::Impression, Action::Click] {
             if arm == Arm::Treatment && route != Route::Api && self.draws(Pages) {

@@ -91,9 +91,10 @@ impl Run {
         let outcome = |name: &str, offer: Offer, decision| json!({"outcome": name, "offerId": offer, "recommendationId": self.recommendation(decision)});
 
         let (path, body) = match step.entry.fact {
-            Fact::Proposition { offer, .. } => {
+            Fact::Proposition { offer, is_foreign, .. } => {
                 let others: Vec<_> = OFFERS.into_iter().filter(|other| *other != offer).collect();
-                ("recommend", json!({"channel": "web", "decisionFlowKey": "test", "excludeOffers": others}))
+                let body = json!({"channel": "web", "decisionFlowKey": "test", "excludeOffers": others});
+                ("recommend", joined(body, json!({"currency": is_foreign.then_some("GBP")})))
             }
             Fact::Outcome { action, offer, decision } => ("respond", outcome(outcome_name(action), offer, decision)),
             Fact::Donation { amount } => ("events", json!({"type": "Donated", "value": amount})),

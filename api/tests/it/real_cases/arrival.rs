@@ -1,4 +1,4 @@
-//! An order gets its currency, its holdout status and its proposition from what is known about its customer.
+//! The currency, the holdout status and the proposition of an outcome do not depend on the order of arrival.
 
 use std::time::Duration;
 
@@ -25,69 +25,86 @@ async fn merge(shop: &Shop, from: &str) {
     shop.post("profiles/ann/merge", json!({"from": from})).await;
 }
 
-async fn decide_in_yen(shop: &Shop) -> Value {
+/// Opens a shop that converts yen, with the metrics `spent` and `large`.
+async fn shop_with_yen() -> Shop {
+    let shop = Shop::open().await;
     shop.put("settings", json!({"reportingCurrency": "EUR", "exchangeRates": {"JPY": 0.005}})).await;
-    shop.post("recommend", json!({"customerId": "ann", "currency": "JPY"})).await
+
+    let metric = |more| with(json!({"outcomes": ["conversion"], "events": ["purchase"]}), more);
+    let filters = json!({"combinator": "and", "conditions": [{"field": "value", "operator": "gt", "value": 100}]});
+    let metrics = [json!({"name": "spent", "aggregation": "sum"}), json!({"name": "large", "filters": filters})];
+    shop.import(json!({"behavioral-metrics": metrics.map(metric)})).await;
+    shop
+}
+
+/// Returns the field that names a new decision in yen.
+async fn decide_in_yen(shop: &Shop) -> Value {
+    let decision = shop.post("recommend", json!({"customerId": "ann", "currency": "JPY"})).await;
+    json!({"recommendationId": decision["recommendationId"]})
+}
+
+fn purchase(order: &str, value: i32) -> Value {
+    with(event(order, value), json!({"type": "purchase"}))
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_value_takes_the_currency_of_an_unnamed_decision_on_every_route_and_in_both_arms() {
+async fn a_value_takes_the_currency_of_a_named_decision_on_every_route_and_in_both_arms() {
     for (percent, arm) in [(0, "treatment"), (100, "control")] {
-        let shop = Shop::open().await;
+        let shop = shop_with_yen().await;
         hold_out(&shop, percent).await;
-        decide_in_yen(&shop).await;
+        let named = decide_in_yen(&shop).await;
 
-        shop.put("settings", json!({"purchaseEvents": ["buy"]})).await;
-        shop.report("respond", outcome("a", 8_000)).await;
-        shop.report("events", event("b", 4_000)).await;
-        complete_order(&shop, "ann", json!({"total": 2_000, "products": [{"sku": "A"}]})).await;
-        shop.report("respond", with(outcome("c", 1), json!({"currency": "EUR"}))).await;
-        assert_eq!(shop.get("experiments/test/results").await["arms"][arm]["revenue"], 71);
+        shop.report("respond", with(outcome("a", 8_000), named.clone())).await;
+        complete_order(&shop, "ann", with(json!({"total": 2_000, "promotion_id": "A"}), named.clone())).await;
+        shop.report("respond", with(with(outcome("c", 1), named), json!({"currency": "EUR"}))).await;
+        assert_eq!(shop.get("experiments/test/results").await["arms"][arm]["revenue"], 51);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_order_gets_the_same_currency_whether_it_comes_before_or_after_a_merge() {
-    for (percent, arm) in [(0, "treatment"), (100, "control")] {
-        for is_merged_first in [true, false] {
-            let shop = Shop::open().await;
-            hold_out(&shop, percent).await;
-            let spent =
-                json!({"name": "spent", "aggregation": "sum", "outcomes": ["conversion"], "events": ["purchase"]});
-            shop.post("behavioral-metrics", spent).await;
-            shop.put("settings", json!({"reportingCurrency": "EUR", "exchangeRates": {"JPY": 0.005}})).await;
-            let report = async |path, body| shop.report(path, with(body, json!({"customerId": "lead"}))).await;
-            let purchase = |order, value| with(event(order, value), json!({"type": "purchase"}));
-
-            report("events", purchase("before the decision", 1_000)).await;
-            shop.node.clock.advance(Duration::from_secs(1));
-            decide_in_yen(&shop).await;
-            if is_merged_first {
-                merge(&shop, "lead").await;
-            }
-
-            report("respond", outcome("a", 8_000)).await;
-            report("respond", outcome("a", -2_000)).await;
-            report("events", purchase("b", 4_000)).await;
-            report("respond", with(outcome("c", 1), json!({"currency": "EUR"}))).await;
+async fn a_value_that_names_no_decision_is_in_the_reporting_currency_before_and_after_a_merge() {
+    for is_merged_first in [true, false] {
+        let shop = shop_with_yen().await;
+        decide_in_yen(&shop).await;
+        shop.put("profiles/lead", json!({"attributes": {"name": "Ann"}})).await;
+        if is_merged_first {
             merge(&shop, "lead").await;
+        }
 
-            let case = format!("{arm}, {is_merged_first}");
-            assert_eq!(shop.get("experiments/test/results").await["arms"][arm]["revenue"], 51, "{case}");
-            assert_eq!(shop.get("profiles/ann").await["metrics"]["spent"], 1_051, "{case}");
-            assert_eq!(sums(&shop).await[2].as_i64().unwrap_or(0), if percent == 0 { 31 } else { 0 }, "{case}");
+        let report = async |path, body| shop.report(path, with(body, json!({"customerId": "lead"}))).await;
+        report("respond", json!({"offerId": "A", "outcome": "conversion", "conversionValue": 200})).await;
+        report("respond", outcome("a", 800)).await;
+        report("events", purchase("b", 400)).await;
+        merge(&shop, "lead").await;
+
+        let metrics = shop.get("profiles/ann").await["metrics"].take();
+        assert_eq!(metrics, json!({"spent": 1_400, "large": 3}), "{is_merged_first}");
+        assert_eq!(sums(&shop).await[2], 1_000, "{is_merged_first}");
+        assert!(shop.get("reports").await["notes"].to_string().contains("counts as EUR"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_with_a_currency_sets_that_of_its_order_whichever_report_comes_first() {
+    for bare in [("events", purchase("1", 8_000)), ("respond", outcome("1", 8_000))] {
+        for is_bare_first in [true, false] {
+            let shop = shop_with_yen().await;
+            let mut reports = [("respond", with(outcome("1", 8_000), json!({"currency": "JPY"}))), bare.clone()];
+            reports.rotate_left(is_bare_first.into());
+            for (path, body) in reports {
+                shop.node.clock.advance(Duration::from_secs(1));
+                shop.report(path, body).await;
+            }
+            shop.report("respond", outcome("1", -2_000)).await;
+            assert_eq!(sums(&shop).await[2], 30, "{}, {is_bare_first}", bare.0);
+
+            let new = shop_with_yen().await;
+            new.import(json!({"history": export(&shop).await})).await;
+            for shop in [&shop, &new] {
+                assert_eq!(shop.get("profiles/ann").await["metrics"]["spent"], 30, "{}, {is_bare_first}", bare.0);
+            }
         }
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_named_impression_brings_the_currency_of_a_decision_that_was_not_stored() {
-    let shop = Shop::open().await;
-    shop.put("offers/a", json!({"caps": []})).await;
-    shop.show(&decide_in_yen(&shop).await).await;
-
-    shop.report("respond", outcome("1", 8_000)).await;
-    assert_eq!(sums(&shop).await, [1, 1, 40]);
 }
 
 #[tokio::test(start_paused = true)]

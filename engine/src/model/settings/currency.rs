@@ -22,22 +22,6 @@ impl Currency {
     }
 }
 
-/// An optional currency with five bits for each letter, so that it does not enlarge a stored proposition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct PackedCurrency(u16);
-
-impl PackedCurrency {
-    pub(crate) fn new(currency: Option<Currency>) -> Self {
-        let append = |bits: u16, letter: u8| (bits << 5) | u16::from(letter & 31);
-        PackedCurrency(currency.map_or(0, |currency| currency.0.into_iter().fold(0, append)))
-    }
-
-    pub(crate) fn get(self) -> Option<Currency> {
-        let letters = [10, 5, 0].map(|shift: u16| b'@' + ((self.0 >> shift) & 31) as u8);
-        (self.0 != 0).then_some(Currency(letters))
-    }
-}
-
 impl fmt::Display for Currency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         String::from_utf8_lossy(&self.0).fmt(f)

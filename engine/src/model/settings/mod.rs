@@ -150,12 +150,6 @@ impl Field for Day {
 pub const GLOBAL_HOLDOUT: &str = "global-holdout";
 
 impl Settings {
-    /// Returns each currency that has an exchange rate, with that rate. The reporting currency comes first.
-    pub fn all_rates(&self) -> Vec<(Currency, f64)> {
-        let others = self.exchange_rates.iter().filter_map(|(code, rate)| Some((Currency::parse(code)?, *rate)));
-        self.reporting_currency.map(|own| (own, 1.0)).into_iter().chain(others).collect()
-    }
-
     /// Returns the value of one unit of `currency` in the reporting currency, or `None` if the tenant has set no such rate.
     pub fn exchange_rate(&self, currency: Currency) -> Option<f64> {
         let is_own = self.reporting_currency? == currency;

@@ -172,7 +172,10 @@ impl<L: StateReader> Draft<'_, L> {
 
         let report = order.leading_report()?;
         let mut message = candidate.message;
-        message.amount = message.amount.or(report.message.amount);
+        if message.amount.is_none() {
+            message.amount = report.message.amount;
+            message.lacks_currency = report.message.lacks_currency;
+        }
 
         let feeds = candidate.feeds.into_iter().filter(|feed| feed.trigger == Trigger::Itself).collect();
         order.add(Fact { source: claim.origin.source.into(), at: report.at, message, claim: Some(claim), feeds });

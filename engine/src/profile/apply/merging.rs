@@ -115,7 +115,6 @@ impl ProfileTransfer {
             merged_before: profile.away().map_or(Timestamp(0), |away| away.merged_before),
             sealed_at: profile.away().map_or(Timestamp(0), |away| away.at),
             arrivals: profile.merges().map_or(&[][..], Merges::arrivals).to_vec(),
-            rates: Vec::new(),
         }
     }
 
@@ -318,7 +317,7 @@ impl<L: StateReader> Draft<'_, L> {
         profile.inherit_buckets(&other, &from);
         let stored: Vec<&str> = profile.attributes.iter().map(|(symbol, _)| names.name(*symbol)).collect();
         profile.inherit_write_times(&other, &stored);
-        let sides = [&*profile, &other].map(|side| side.interactions.clone().unwrap_or_default());
+        let orders = other.interactions.as_ref().map(|history| history.orders.clone()).unwrap_or_default();
         let receipts = other.interactions.as_ref().map(|history| history.past_records.clone()).unwrap_or_default();
         profile.take_in(other, key_scope(&from))?;
         names.check_bytes(profile)?;
@@ -334,7 +333,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         self.log(&id, RecordBody::Merge(from.clone()));
-        self.merge_facts(&id, profile, &sides, &transfer.rates);
+        self.merge_facts(&id, profile, &orders);
         self.merge_receipts(profile, &receipts);
         self.follow_links(&id, profile);
 

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::outcomes::{CONVERSION, REDEMPTION};
-use crate::keys::{CapKey, ChannelKey, Micros};
+use crate::keys::{CapKey, Micros};
 use crate::limits::{FACTS_PER_ORDER, PAGE_ORDERS_PER_DAY};
 use crate::model::settings::Sentiment;
-use crate::model::settings::currency::Currency;
 use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::respond::{is_repeat, named_outcomes};
@@ -15,6 +14,7 @@ use crate::profile::command::past::PastRecord;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
 use crate::profile::ledger::contribution::OrderError;
+use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, Order, OrderFacts, Source, Unit, UnitState};
 use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::{InteractionHistory, Profile};
@@ -347,15 +347,8 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Adds the orders of a merged profile, whose counters and outcomes `profile` already includes, and attributes the
-    /// outcomes of both again. `sides` are the target and the source before the merge. O(facts of both profiles).
-    pub(super) fn merge_facts(
-        &mut self,
-        id: &ProfileId,
-        profile: &mut Profile,
-        sides: &[Box<InteractionHistory>; 2],
-        rates: &[(Currency, f64)],
-    ) {
-        let incoming = &sides[1].orders;
+    /// outcomes of both again. O(facts of both profiles).
+    pub(super) fn merge_facts(&mut self, id: &ProfileId, profile: &mut Profile, incoming: &FactSet) {
         let history = profile.interactions.get_or_insert_default();
         let mut versions = BTreeMap::<u64, Vec<OrderFacts>>::new();
         for order in history.orders.iter().chain(incoming.iter()) {
@@ -375,10 +368,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         let mut changes = Vec::new();
         for before in versions.into_values() {
-            let merged = profile.interactions.get_or_insert_default();
-            let holders = sides.iter().filter(|side| side.orders.contains(before[0].hash));
-            let converted = before.iter().zip(holders).map(|(order, side)| merged.in_own_currency(order, side, rates));
-            let mut after = converted.reduce(|own, other| own.union(&other)).unwrap_or_default();
+            let mut after = before.iter().cloned().reduce(|own, other| own.union(&other)).unwrap_or_default();
 
             // One id may have been enrolled, while the other has ordered.
             let report = after.leading_report().filter(|_| !after.is_redemption());
@@ -412,22 +402,6 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl InteractionHistory {
-    /// Returns an order of `side`, one of two merged profiles, in the currency that the decisions of both give it.
-    fn in_own_currency(&self, order: &OrderFacts, side: &InteractionHistory, rates: &[(Currency, f64)]) -> OrderFacts {
-        let mut order = order.clone();
-        let lacks_currency = order.reports().any(|report| report.message.lacks_currency);
-        let Some(at) = order.received_at.filter(|_| lacks_currency) else { return order };
-
-        // The decision that gave the order its currency may have expired since. Only a change by the merge counts.
-        let [before, after] =
-            [side, self].map(|history| history.currency_for(order.main_offer(), ChannelKey::NONE, at));
-        let rate = rates.iter().find(|(currency, _)| after.is_none_or(|after| after == *currency));
-        if let Some(&(currency, rate)) = rate.filter(|_| after != before) {
-            order.convert(currency, rate);
-        }
-        order
-    }
-
     /// Counts the orders of a day that no server has confirmed. O(orders).
     fn page_orders_on(&self, day: Day) -> usize {
         self.orders.iter().filter(|order| order.origin.source != Trust::Key && order.origin.day == day).count()

@@ -8,7 +8,6 @@ use crate::budget::message::AccountId;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, Micros, OfferKey, OptOut};
 use crate::model::settings::Sentiment;
-use crate::model::settings::currency::PackedCurrency;
 use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::linking::{Joined, Spare};
@@ -482,8 +481,7 @@ impl Respond {
     /// Returns the proposition that the outcome's token describes.
     fn named_proposition(&self, now: Timestamp) -> Option<PropositionFact> {
         let shown = self.dimensions().at(self.decided_at.map_or(now, |at| at.min(now)));
-        let fact = PropositionFact::new(self.proposition?, shown, self.answerable_until.unwrap_or(now));
-        Some(PropositionFact { currency: PackedCurrency::new(self.decision_currency), ..fact })
+        Some(PropositionFact::new(self.proposition?, shown, self.answerable_until.unwrap_or(now)))
     }
 
     /// Returns the outcome as a fact at time `at`, without its implied impression.

@@ -10,7 +10,6 @@ use crate::keys::{CapKey, OfferKey};
 use crate::limits::{
     INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, PAGE_MS, PROPOSITIONS_PER_TAKE,
 };
-use crate::model::settings::currency::{Currency, PackedCurrency};
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::{Outcome, Refusal, Took};
@@ -45,12 +44,6 @@ impl Missing {
     }
 }
 
-impl Take {
-    fn currency(&self) -> Option<Currency> {
-        self.record.as_ref()?.currency
-    }
-}
-
 impl TakenProposition {
     /// Returns true if a unit needs no reservation: its cap counts decisions, or impressions and the channel implies one.
     fn uses_at_once(&self, unit: &CapTake) -> bool {
@@ -73,11 +66,7 @@ impl TakenProposition {
         let pending_ms = of_caps.chain(of_policies).max().map_or(0, |until| until.since_ms(now));
 
         let fact = PropositionFact::new((take.decision, rank), self.dimensions().at(now), take.answerable_until);
-        PropositionFact {
-            currency: PackedCurrency::new(take.currency()),
-            pending_seconds: u32::try_from(pending_ms / SECOND_MS).unwrap_or(0),
-            ..fact
-        }
+        PropositionFact { pending_seconds: u32::try_from(pending_ms / SECOND_MS).unwrap_or(0), ..fact }
     }
 
     fn logged(&self) -> LoggedProposition {
@@ -255,7 +244,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
 
-        if let Some(currency) = take.currency() {
+        if let Some(currency) = take.record.as_ref().and_then(|record| record.currency) {
             profile.interactions.get_or_insert_default().experiments.note_currency(currency);
         }
     }

@@ -6,7 +6,6 @@ use crate::budget::escrow::EscrowAccount;
 use crate::budget::loans::LentTotals;
 use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, OptOut, SchemaKey, TenantId};
-use crate::model::settings::currency::Currency;
 use crate::profile::command::Idempotency;
 use crate::profile::state::merges::{Arrival, LoggedId, MergeId, SealedUnits};
 use crate::profile::state::suppression::ErasedOrder;
@@ -108,8 +107,6 @@ pub struct ProfileTransfer {
     pub sealed_at: Timestamp,
     /// The merges into the profile, which the target inherits.
     pub arrivals: Vec<Arrival>,
-    /// The tenant's exchange rates, beginning with the reporting currency. The leader of the target's shard adds them.
-    pub rates: Vec<(Currency, f64)>,
 }
 
 /// An outcome, an event or a patch that has named a merged id, and that another profile counts.

@@ -25,7 +25,7 @@ use crate::keys::{
 use crate::level::Level;
 use crate::limits::KEPT_ANSWER_BYTES;
 use crate::model::settings::Sentiment;
-use crate::model::settings::currency::{Amount, Currency};
+use crate::model::settings::currency::Amount;
 use crate::primitives::counting::Window;
 use crate::profile::command::decision::{Decision, Ghost};
 use crate::profile::command::handover::HandoverStep;
@@ -494,8 +494,6 @@ pub struct Respond {
     pub proposition: Option<(DecisionId, u16)>,
     /// The time of the proposition's decision.
     pub decided_at: Option<Timestamp>,
-    /// The currency that the request for that decision named.
-    pub decision_currency: Option<Currency>,
     /// The end of the outcome window, which begins with the named decision, or else now.
     pub answerable_until: Option<Timestamp>,
     /// The key of the offer.

@@ -9,7 +9,7 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut, OutcomeKey, PlacementKey, TenantId};
 use crate::model::offer::{CapScope, CountOn, OfferKind};
 use crate::model::settings::Sentiment;
-use crate::model::settings::currency::{Amount, Currency};
+use crate::model::settings::currency::Amount;
 use crate::primitives::counting::cap_window;
 use crate::profile::command::measuring::feeds_of_conversion;
 use crate::profile::command::trust::Trust;
@@ -74,8 +74,6 @@ pub struct Proposed {
     pub rank: u16,
     /// Time of the decision.
     pub decided_at: Timestamp,
-    /// The currency that the request for that decision named.
-    pub decision_currency: Option<Currency>,
     /// The end of the window in which the proposition accepts outcomes.
     pub answerable_until: Timestamp,
     /// True if the proposition is used for learning. False for fallback, mandatory and withheld propositions.
@@ -147,7 +145,6 @@ pub fn plan_respond(
         idempotency: request.idempotency,
         proposition: request.proposition.map(|of| (of.decision, of.rank)),
         decided_at: request.proposition.map(|of| of.decided_at),
-        decision_currency: request.proposition.and_then(|of| of.decision_currency),
         answerable_until: Some(request.proposition.map_or(window_end, |of| of.answerable_until)),
         offer: request.offer,
         creative: request.creative,

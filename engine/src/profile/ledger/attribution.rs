@@ -5,13 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::catalog::outcomes::{CONVERSION, IMPRESSION};
+use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{ChannelKey, OfferKey};
-use crate::model::settings::currency::Currency;
 use crate::profile::ledger::offer_facts::{OfferFacts, OutcomeFact, PropositionFact, PropositionId};
-use crate::profile::records::Dimensions;
-use crate::profile::state::{Exposure, InteractionHistory};
-use crate::time::Timestamp;
+use crate::profile::state::Exposure;
 
 /// The attribution of one outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,31 +50,6 @@ impl OfferFacts {
         let index = trial.add_outcome(outcome);
         let link = attribute(&trial, offer, &[]).into_iter().find(|link| link.index == index)?;
         self.proposition(offer, link.proposition?).copied()
-    }
-}
-
-impl InteractionHistory {
-    /// Returns the currency of a value that names neither a currency nor a decision: that of the proposition that it would
-    /// join on `channel`, or else the latest one. So the orders of a control group are converted like all others.
-    /// Only decisions up to time `at` count.
-    pub fn currency_for(&self, offer: Option<OfferKey>, channel: ChannelKey, at: Timestamp) -> Option<Currency> {
-        let last = self.offers.propositions().last().map_or(Timestamp(0), |last| last.shown.at());
-        let joined = offer.and_then(|offer| {
-            let shown = Dimensions { offer, channel, ..Dimensions::default() }.at(at.min(last.plus_ms(1)));
-            let mut outcome = OutcomeFact::new(shown, CONVERSION, None, last);
-            outcome.is_bound = channel != ChannelKey::NONE;
-            self.offers.proposition_for(outcome)
-        });
-        if let Some(joined) = joined {
-            return joined.currency.get();
-        }
-
-        let enrolled =
-            self.experiments.participations().iter().filter(|part| part.began().is_none_or(|began| began <= at));
-        let of_experiments = enrolled.map(|part| part.currency);
-        let earlier = self.offers.propositions().iter().rev().filter(|known| known.shown.at() <= at);
-        let of_propositions = earlier.map(|known| known.currency.get());
-        of_experiments.chain(of_propositions).flatten().next()
     }
 }
 

@@ -233,8 +233,8 @@ fn most_trusted<'a>(mut reports: Vec<&'a Fact>) -> Vec<&'a Fact> {
 fn trusted_amount<'a>(reports: impl Iterator<Item = &'a Fact>) -> Option<Amount> {
     let mut trusted = most_trusted(reports.filter(|report| report.message.amount.is_some()).collect());
 
-    // The first amount sets the currency, which a page must not choose for a server.
-    trusted.sort_dyn_by_key(|report| report.source.is_page());
+    // The first amount sets the currency, which a page must not choose for a server, nor a default for a given one.
+    trusted.sort_dyn_by_key(|report| (report.source.is_page(), report.message.lacks_currency));
     largest(trusted.iter().filter_map(|report| report.message.amount)).filter(|amount| amount.original.0 > 0)
 }
 

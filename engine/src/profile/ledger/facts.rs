@@ -7,9 +7,9 @@ use bincode::{Decode, Encode};
 use crate::budget::message::AccountId;
 use crate::catalog::outcomes::REDEMPTION;
 use crate::collections::SortDyn;
-use crate::keys::{CapKey, ChannelKey, Micros, OfferKey, OutcomeKey};
+use crate::keys::{CapKey, ChannelKey, OfferKey, OutcomeKey};
 use crate::model::settings::Sentiment;
-use crate::model::settings::currency::{Amount, Currency};
+use crate::model::settings::currency::Amount;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, DecisionId, Respond, TakeAccount};
 use crate::profile::records::{Dimensions, Origin, Uncounted};
@@ -28,7 +28,7 @@ pub struct OrderReport {
     pub refund: Option<RefundId>,
     /// True if the order does not name the outcome's offer, but only lists its coupon or its product.
     pub is_mention: bool,
-    /// True if the value names no currency and no decision, and so has the currency of the customer's decisions.
+    /// True if the value is in the reporting currency only because neither the call nor a named decision gives one.
     pub lacks_currency: bool,
 }
 
@@ -111,7 +111,7 @@ pub struct Message {
     pub properties: Vec<(Arc<str>, Value)>,
     /// The order's amount, or the refund's negative amount. A refund without an amount cancels the rest of the order.
     pub amount: Option<Amount>,
-    /// True if the amount has the currency of the customer's decisions, which a merge can change.
+    /// True if the amount is in the reporting currency only by default. A report that gives a currency outranks it.
     pub lacks_currency: bool,
     /// Present if the message is a refund.
     pub refund: Option<RefundId>,
@@ -359,10 +359,12 @@ impl Fact {
     /// Adds what a repeat of this report knows: a larger amount, further metrics, and a claim that counts.
     fn absorb(&mut self, repeat: Fact) {
         self.message.is_purchase |= repeat.message.is_purchase;
-        if self.message.amount.is_none() {
-            self.message.lacks_currency = repeat.message.lacks_currency;
-        }
-        self.message.amount = largest([self.message.amount, repeat.message.amount].into_iter().flatten());
+
+        let mut priced = Vec::from_iter([&self.message, &repeat.message].into_iter().filter(|of| of.amount.is_some()));
+        priced.sort_dyn_by_key(|message| message.lacks_currency);
+        let amount = largest(priced.iter().filter_map(|message| message.amount));
+        self.message.lacks_currency = priced.first().is_some_and(|message| message.lacks_currency);
+        self.message.amount = amount;
 
         let is_counted = |claim: Option<Claim>| claim.is_some_and(|claim| claim.uncounted.is_none());
         let basis = self.claim.iter().chain(&repeat.claim).map(|claim| claim.basis).min();
@@ -455,44 +457,6 @@ impl OrderFacts {
     /// Returns the units that the order has given back, each with its time. It takes them again if it stands again.
     pub fn idle_units(&self) -> impl Iterator<Item = (TakeAccount, Timestamp)> {
         self.units.iter().filter(|unit| unit.state == UnitState::Idle).map(|unit| (unit.account, unit.at))
-    }
-
-    /// Returns the offer whose proposition gives the order its currency.
-    pub(crate) fn main_offer(&self) -> Option<OfferKey> {
-        let messages = self.reports().map(|report| &report.message).chain(self.candidates.iter().map(|of| &of.message));
-        messages.filter(|message| message.lacks_currency).find_map(|message| message.offer)
-    }
-
-    /// Moves the amounts that were sent without a currency to `currency`, at this exchange rate.
-    pub(crate) fn convert(&mut self, currency: Currency, rate: f64) {
-        let facts = self.facts.iter_mut().map(|fact| (fact.source, fact.claim, &mut fact.message, &mut fact.feeds));
-        let planned = self.candidates.iter_mut().chain(&mut self.withheld).chain(&mut self.provisional);
-        let planned =
-            planned.map(|of| (Source::from(of.claim.origin.source), Some(of.claim), &mut of.message, &mut of.feeds));
-        let mut parts: Vec<_> = facts.chain(planned).collect();
-
-        let mut changes = Vec::new();
-        for (source, _, message, feeds) in parts.iter_mut().filter(|(_, _, message, _)| message.lacks_currency) {
-            let Some(sent) = message.amount else { continue };
-            let value = Micros(libm::round(sent.original.0 as f64 * rate) as i64);
-
-            // A site's `maxValue` was checked against the earlier value.
-            if !source.is_page() || value <= sent.value {
-                let converted = Amount { value, currency: Some(currency), ..sent };
-                message.amount = Some(converted);
-                feeds.iter_mut().filter(|feed| feed.is_value).for_each(|feed| feed.number = value);
-                changes.push((sent, converted));
-            }
-        }
-
-        // The conversion of a redemption has copied its order's amount.
-        let is_of_code = |claim: &Option<Claim>| claim.is_some_and(|claim| matches!(claim.basis, Basis::Redemption(_)));
-        for (_, _, message, feeds) in parts.iter_mut().filter(|(_, claim, ..)| is_of_code(claim)) {
-            if let Some((_, converted)) = changes.iter().find(|(sent, _)| message.amount == Some(*sent)) {
-                message.amount = Some(*converted);
-                feeds.iter_mut().filter(|feed| feed.is_value).for_each(|feed| feed.number = converted.value);
-            }
-        }
     }
 
     /// Adds a candidate, in place of an earlier plan for it.

@@ -15,7 +15,6 @@ use crate::catalog::outcomes::IMPRESSION;
 use crate::collections::SortDyn;
 use crate::keys::{CapKey, ChannelKey, Micros, OfferKey, OutcomeKey};
 use crate::limits::UNJOINED_PROPOSITIONS_PER_PROFILE;
-use crate::model::settings::currency::PackedCurrency;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, DecisionId, Holdouts, TakeAccount};
 use crate::profile::records::{Origin, Uncounted};
@@ -38,8 +37,6 @@ pub struct PropositionFact {
     pub shown: Exposure,
     /// The end of the outcome window.
     pub until: Timestamp,
-    /// The currency that the request named.
-    pub(crate) currency: PackedCurrency,
     /// The seconds after the decision for which its reservations wait for an impression.
     pub(crate) pending_seconds: u32,
     /// Orders the propositions and outcomes of one millisecond.
@@ -145,17 +142,7 @@ impl PropositionFact {
     /// Returns a proposition without reservations or outcomes.
     pub(crate) fn new((decision, rank): PropositionId, shown: Exposure, until: Timestamp) -> Self {
         let evidence = Evidence::Nothing;
-        PropositionFact {
-            decision,
-            rank,
-            shown,
-            until,
-            currency: PackedCurrency::new(None),
-            pending_seconds: 0,
-            sequence: 0,
-            is_joined: false,
-            evidence,
-        }
+        PropositionFact { decision, rank, shown, until, pending_seconds: 0, sequence: 0, is_joined: false, evidence }
     }
 
     /// Returns the decision and the rank.

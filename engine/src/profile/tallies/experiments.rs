@@ -81,8 +81,6 @@ pub struct Participation {
     pub source: Source,
     /// The currencies that the customer's stored decisions have named since the enrollment.
     pub currencies: Currencies,
-    /// The latest of those currencies.
-    pub currency: Option<Currency>,
     /// The outcome window of each offer that was proposed or withheld, sorted by offer.
     pub windows: Vec<Opened>,
     /// The outcomes received in the windows, by offer and outcome.
@@ -308,7 +306,6 @@ impl Participation {
         }
         self.moved |= later.moved;
         self.currencies = self.currencies.with(later.currencies);
-        self.currency = later.currency.or(self.currency);
         self.note_moves(later.control, &later.sides);
         for window in later.windows {
             if let Err(place) = self.windows.binary_search_by_key(&window.offer, |known| known.offer) {
@@ -408,7 +405,6 @@ impl Experiments {
                     stratum,
                     source,
                     currencies: Currencies::None,
-                    currency: None,
                     windows,
                     reactions,
                 };
@@ -434,11 +430,10 @@ impl Experiments {
         joined
     }
 
-    /// Notes the currency of a decision. A held-out customer has no proposition that could keep it.
+    /// Notes the currency of a decision, so that the results can warn of mixed currencies.
     pub(crate) fn note_currency(&mut self, currency: Currency) {
         for part in &mut self.0 {
             part.currencies = part.currencies.with(Currencies::One(currency));
-            part.currency = Some(currency);
         }
     }
 

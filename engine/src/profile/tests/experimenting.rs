@@ -94,7 +94,6 @@ fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16,
         // Every other names a decision, of which it soon is a repeat.
         proposition: key.is_multiple_of(2).then_some((DecisionId(u64::MAX), 1)),
         decided_at: Some(now),
-        decision_currency: None,
         answerable_until: Some(now.plus_ms(90 * DAY_MS)),
         offer: OfferKey(offer),
         creative: CreativeKey::NONE,

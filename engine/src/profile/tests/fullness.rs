@@ -131,7 +131,6 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         idempotency: Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) },
         proposition: None,
         decided_at: None,
-        decision_currency: None,
         answerable_until: None,
         offer: OfferKey(offer),
         creative: CreativeKey(offer),

@@ -190,7 +190,6 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         idempotency: idempotency(2),
         proposition: Some((DecisionId(0xfeed), 1)),
         decided_at: Some(Timestamp(1_000)),
-        decision_currency: None,
         answerable_until: Some(Timestamp(7_776_000_000)),
         offer: OfferKey(70),
         creative: CreativeKey(71),
@@ -495,7 +494,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let steps: [(MergeStep, &[u8]); 11] = [
         (expect.clone(), b"\0\x03bob"),
         (seal.clone(), b"\x01\x03bob"),
-        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
+        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
         (MergeStep::Leave, b"\x03"),
         (MergeStep::Settle, b"\x04"),
         (MergeStep::Abandon, b"\x05"),

@@ -187,7 +187,6 @@ impl Fixture {
             idempotency: Idempotency { key: u128::from(self.ids), body: self.ids, until: self.now.plus_ms(DAY_MS) },
             proposition: Some((sold.decision, 1)),
             decided_at: Some(self.now),
-            decision_currency: None,
             answerable_until: Some(self.now.plus_ms(90 * DAY_MS)),
             offer: OfferKey(1),
             creative: CreativeKey::NONE,

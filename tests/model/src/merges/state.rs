@@ -85,7 +85,6 @@ pub(crate) fn impression_of(ProfileId { tenant, customer }: ProfileId, key: u64)
         idempotency: Idempotency { key: u128::from(key), body: 1, until: Timestamp(1 << 50) },
         proposition: None,
         decided_at: None,
-        decision_currency: None,
         answerable_until: None,
         offer: OfferKey(1),
         creative: CreativeKey::NONE,

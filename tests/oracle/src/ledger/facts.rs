@@ -38,7 +38,8 @@ pub enum Source {
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum Fact {
     /// A decision chose the offer, and enrolled the customer. The control arm withholds the offer.
-    Proposition { offer: Offer, arm: Arm },
+    /// Its request may name the foreign currency.
+    Proposition { offer: Offer, arm: Arm, is_foreign: bool },
     /// The customer saw or clicked the offer. The sender may name the decision.
     Outcome { action: Action, offer: Offer, decision: Option<Key> },
     /// An event with a value, which is no order.

@@ -4,7 +4,7 @@
 //! `api/tests/it/ledger` compares it with the HTTP routes.
 //!
 //! A fact's time is its place in the list, and imported facts are older than live ones. All facts lie within one day,
-//! all amounts have one currency, and no cap is reached.
+//! only decisions name a currency, and no cap is reached.
 
 mod facts;
 mod numbers;
@@ -17,7 +17,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 pub use facts::{Action, Arm, Claim, Customer, Entry, Fact, Key, Offer, Source, Trace};
-pub use numbers::{BIKE, CONTACT_LIMIT, COST_PER_ACTION, KIT, Numbers, OFFERS};
+pub use numbers::{BIKE, CONTACT_LIMIT, COST_PER_ACTION, EXCHANGE_RATE, KIT, Numbers, OFFERS};
 use person::Person;
 
 /// Everything that was reported, in the order of arrival.

@@ -13,6 +13,8 @@ pub const KIT: Offer = "kit";
 pub const OFFERS: [Offer; 2] = [BIKE, KIT];
 /// The cost of one impression or conversion to a budget.
 pub const COST_PER_ACTION: i64 = 2;
+/// The value of one unit of the foreign currency.
+pub const EXCHANGE_RATE: i64 = 2;
 /// One contact policy blocks all offers after this many impressions. Another blocks an offer after its click.
 pub const CONTACT_LIMIT: usize = 3;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::facts::{Claim, Fact, Key, Offer, Source};
+use super::numbers::EXCHANGE_RATE;
 use super::person::{Outcome, Person, Time};
 
 pub(super) struct Order {
@@ -68,7 +69,15 @@ impl Person {
         let source = reports.iter().map(|report| report.source).max()?;
         let trusted = || reports.iter().filter(|report| report.source == source);
         let time = trusted().map(|report| report.time).min()?;
-        let mut net = trusted().map(|report| report.amount).max()?;
+
+        // Only a decision that a report names gives it a currency. Such a report outranks the others, and refunds follow it.
+        let is_foreign = |report: &&Report| match report.claim {
+            Some(Claim::Named(_, decision)) => self.proposition(decision).is_some_and(|named| named.is_foreign),
+            _ => false,
+        };
+        let foreign = trusted().filter(is_foreign).map(|report| report.amount).max();
+        let rate = if foreign.is_some() { EXCHANGE_RATE } else { 1 };
+        let mut net = foreign.or(trusted().map(|report| report.amount).max())?;
 
         let mut refunds = 0;
         for fact in self.facts() {
@@ -92,7 +101,7 @@ impl Person {
             (offer, self.attribute(offer, Outcome { time: first, source, proposition }))
         });
         let reported = self.claimed_offers(first, reports.iter().filter(|report| report.source == Source::Live));
-        Some(Order { time, net, refunds, claims: claims.collect(), reported })
+        Some(Order { time, net: net * rate, refunds, claims: claims.collect(), reported })
     }
 
     /// Returns the offers that an order's reports name, and then those of its coupons that the person knew.

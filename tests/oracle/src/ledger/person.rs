@@ -18,6 +18,7 @@ pub(super) struct Proposition {
     pub(super) decision: Key,
     pub(super) offer: Offer,
     pub(super) arm: Arm,
+    pub(super) is_foreign: bool,
 }
 
 /// An impression, a click or a conversion, with the proposition that it has joined.
@@ -87,7 +88,9 @@ impl Person {
 
     pub(super) fn propositions(&self) -> impl Iterator<Item = Proposition> {
         self.timeline().filter_map(|(time, entry)| match entry.fact {
-            Fact::Proposition { offer, arm } => Some(Proposition { time, decision: entry.key, offer, arm }),
+            Fact::Proposition { offer, arm, is_foreign } => {
+                Some(Proposition { time, decision: entry.key, offer, arm, is_foreign })
+            }
             _ => None,
         })
     }

@@ -3,7 +3,7 @@
 use super::*;
 
 const NAMED: Option<Claim> = Some(Claim::Named(KIT, None));
-const PROPOSED: Fact = Fact::Proposition { offer: KIT, arm: Arm::Treatment };
+const PROPOSED: Fact = Fact::Proposition { offer: KIT, arm: Arm::Treatment, is_foreign: false };
 const REDEEMED: Fact = Fact::Redemption { order: 1, offer: KIT };
 const MERGED: Fact = Fact::Merge { from: "lead" };
 
@@ -101,7 +101,7 @@ fn an_import_can_be_corrected_and_yields_to_a_live_report() {
 fn an_order_counts_in_both_arms_whatever_it_claims() {
     let mut ledger = Ledger::default();
     ledger.report("ann", &[PROPOSED, order(80, Some(Claim::Coupon(KIT)))]);
-    ledger.report("cem", &[Fact::Proposition { offer: KIT, arm: Arm::Control }, order(100, None)]);
+    ledger.report("cem", &[Fact::Proposition { offer: KIT, arm: Arm::Control, is_foreign: false }, order(100, None)]);
     ledger.assert(&[("treatment converted", 1), ("treatment revenue", 80), ("report kit revenue", 80)]);
     ledger.assert(&[("control converted", 1), ("control revenue", 100)]);
 }

@@ -376,7 +376,6 @@ impl Bank {
                 decision,
                 rank,
                 decided_at: now,
-                decision_currency: None,
                 answerable_until: now.plus_ms(90 * DAY_MS),
                 evidence: true,
             }),

@@ -151,7 +151,6 @@ pub(crate) fn messages() -> Vec<Message> {
         customer: customer("c"),
         proposition: Some((DecisionId(1), 2)),
         decided_at: Some(Timestamp(3)),
-        decision_currency: None,
         offer: OfferKey(6),
         creative: CreativeKey(7),
         channel: ChannelKey(8),

@@ -133,7 +133,6 @@ fn responding(
         idempotency: Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) },
         proposition: decision.map(|decision| (DecisionId(decision), 1)),
         decided_at: decision.map(|_| now),
-        decision_currency: None,
         answerable_until: decision.map(|_| now.plus_ms(90 * DAY_MS)),
         offer: OfferKey(offer),
         creative: CreativeKey(offer),

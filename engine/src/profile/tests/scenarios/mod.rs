@@ -109,7 +109,6 @@ impl Fixture {
             idempotency: Idempotency { key: self.keys, body: 1, until: self.now.plus_ms(DAY_MS) },
             proposition: proposition.map(|(decision, rank)| (DecisionId(decision), rank)),
             decided_at: Some(self.now),
-            decision_currency: None,
             answerable_until: Some(self.now.plus_ms(90 * DAY_MS)),
             offer: OfferKey(1),
             creative: CreativeKey::NONE,
