@@ -108,6 +108,26 @@ async fn a_report_with_a_currency_sets_that_of_its_order_whichever_report_comes_
 }
 
 #[tokio::test(start_paused = true)]
+async fn orders_count_alike_before_and_after_the_outcome_that_brings_their_unstored_decision() {
+    for (name, is_named_first) in [("impression", false), ("impression", true), ("click", false), ("click", true)] {
+        let shop = shop_with_yen().await;
+        shop.put("offers/a", json!({"caps": []})).await;
+        let named = with(json!({"customerId": "ann", "rank": 1, "outcome": name}), decide_in_yen(&shop).await);
+
+        for is_named in [is_named_first, !is_named_first] {
+            shop.node.clock.advance(Duration::from_secs(1));
+            if is_named {
+                shop.report("respond", named.clone()).await;
+            } else {
+                complete_order(&shop, "ann", json!({"total": 200, "products": [{"sku": "A"}]})).await;
+                shop.report("respond", outcome("2", 800)).await;
+            }
+        }
+        assert_eq!(sums(&shop).await, [1, 2, 1_000], "{name}, {is_named_first}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_view_adds_its_value_once_to_the_impression_that_a_click_or_a_channel_has_implied() {
     let open = async |mode: &str| {
         let shop = Shop::open().await;

@@ -38,6 +38,10 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let mut profile = self.open_active(&id)?;
+        let is_unknown =
+            |named: &PropositionFact| profile.offer_facts().proposition(respond.offer, named.id()).is_none();
+        let brought = respond.named_proposition(self.now()).filter(is_unknown);
+
         self.restore_impression(&id, &mut profile, respond);
         let responded = match respond.order.as_deref() {
             Some(order) => self.record_order(&id, &mut profile, respond, order)?,
@@ -46,6 +50,11 @@ impl<L: StateReader> Draft<'_, L> {
             }
             None => self.record(&id, &mut profile, respond)?,
         };
+
+        // Orders may have waited for a decision that was not stored.
+        if let Some(proposition) = brought {
+            self.confirm_mentions(&id, &mut profile, respond.offer, proposition.shown.at(), false);
+        }
         self.follow_links(&id, &mut profile);
 
         if let Some(opt_out) = respond.opt_out {
