@@ -51,6 +51,8 @@ record! {
         pub exported_at: Option<Name> => "exportedAt" = None,
         /// Set by an export of profiles, so that an import can tell a filtered file from a complete one.
         pub export_position: Option<Name> => "exportPosition" = None,
+        /// Set by an export of profiles, on a line without a record: the customer has no history there.
+        pub empty: bool => "empty" = false,
         /// True to remove the record that this line has imported before.
         pub deleted: bool => "deleted" = false,
     }

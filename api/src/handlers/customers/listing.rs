@@ -49,6 +49,23 @@ struct ListedProfile<'a> {
     /// With `history=true`: the impressions and outcomes of offers that still exist, and all events, orders and refunds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     history: Vec<ListedRecord<'a>>,
+    /// With `history=true`: a line for the customer if it has no history, and one for each id that was merged into it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    empty_histories: Vec<EmptyHistory<'a>>,
+}
+
+/// A line of an import of history that has no record. It removes the records that earlier exports have brought for an id.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EmptyHistory<'a> {
+    customer_id: &'a str,
+    /// A time at which the id had no records.
+    timestamp: String,
+    /// Always true.
+    empty: bool,
+    exported_by: &'a str,
+    exported_at: String,
+    export_position: String,
 }
 
 /// An impression, outcome, event, order or refund, as a line of an import of history without its `customerId`.
@@ -222,13 +239,44 @@ fn line_of(catalog: &TenantCatalog, fact: Fact, number: usize) -> ListedRecord<'
     }
 }
 
+/// The `exportedBy` and the `exportedAt` of a page's history.
+struct Export {
+    by: String,
+    at: String,
+}
+
+impl Export {
+    fn empty_history<'a>(&'a self, customer: &'a CustomerId, at: String, since: Timestamp) -> EmptyHistory<'a> {
+        EmptyHistory {
+            customer_id: &customer.0,
+            timestamp: at.clone(),
+            empty: true,
+            exported_by: &self.by,
+            exported_at: at,
+            export_position: write_position(&ExportPosition { line: 0, kind: 0..1, total: 1, since }),
+        }
+    }
+}
+
 impl<'a> ListedProfile<'a> {
     /// Returns `None` if the profile was deleted after its id was listed.
-    fn of(found: &'a Found, exporter: &'a str, read_at: &'a str, now: Timestamp) -> Option<Self> {
+    fn of(found: &'a Found, export: Option<&'a Export>, now: Timestamp) -> Option<Self> {
         let profile = found.profile.as_ref()?;
-        let mut history = history(&found.view.catalog, profile, exporter);
-        history.iter_mut().for_each(|record| record.exported_at = read_at);
-        set_positions(&mut history, now.plus_ms(-found.view.catalog.quotas().history_ms()));
+        let since = now.plus_ms(-found.view.catalog.quotas().history_ms());
+
+        let mut records = Vec::new();
+        let mut empty_histories = Vec::new();
+        if let Some(export) = export {
+            records = history(&found.view.catalog, profile, &export.by);
+            records.iter_mut().for_each(|record| record.exported_at = &export.at);
+            set_positions(&mut records, since);
+
+            // A merged id's line has the time of the merge, so it spares the records that the id has got since.
+            let merged = profile.interactions.iter().flat_map(|history| history.merges.joined());
+            let merged = merged.map(|arrival| (&arrival.from, iso(arrival.at)));
+            let own = records.is_empty().then(|| (&found.customer, export.at.clone()));
+            empty_histories.extend(own.into_iter().chain(merged).map(|(id, at)| export.empty_history(id, at, since)));
+        }
 
         Some(ListedProfile {
             customer_id: &found.customer.0,
@@ -236,7 +284,8 @@ impl<'a> ListedProfile<'a> {
             attributes: Values(&profile.attributes),
             segments: &profile.segments,
             rows: rows(&found.view.catalog, profile),
-            history,
+            history: records,
+            empty_histories,
         })
     }
 }
@@ -264,7 +313,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         cursor.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
 
     let read_at = iso(handle.time()?);
-    let exporter = exporter_id(&ctx);
+    let export = has_history.then(|| Export { by: exporter_id(&ctx), at: read_at.clone() });
     let (customers, next) = handle.customers(tenant, None, true, at, ctx.deadline).await?;
     // If the last id is gone, the slots are read from their start: a repeated profile is better than a lost one.
     let done = last.and_then(|last| customers.iter().position(|customer| hash_of(customer) == last));
@@ -280,7 +329,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             if let Some(profile) = one.profile.as_mut().filter(|_| !has_history) {
                 (profile.exposures, profile.interactions) = (Vec::new(), None);
             }
-            let listed = ListedProfile::of(&one, &exporter, &read_at, ctx.now());
+            let listed = ListedProfile::of(&one, export.as_ref(), ctx.now());
             bytes += serde_json::to_vec(&listed).map_or(0, |json| json.len());
             found.push(one);
         }
@@ -293,6 +342,6 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     }
 
     let now = handle.time()?;
-    let items = found.iter().filter_map(|one| ListedProfile::of(one, &exporter, &read_at, now)).collect();
-    Ok(json_ok(&ProfilePage { items, next_cursor, read_at: read_at.clone() }))
+    let items = found.iter().filter_map(|one| ListedProfile::of(one, export.as_ref(), now)).collect();
+    Ok(json_ok(&ProfilePage { items, next_cursor, read_at }))
 }

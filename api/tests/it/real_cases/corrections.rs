@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::orders::{complete_order, export};
 use super::refunds::{outcome, with};
 use super::{NOTHING, Shop, names};
+use crate::ledger::all_items;
 
 /// Opens a shop whose offer closes for a week after one impression, click or conversion.
 async fn shop() -> Shop {
@@ -362,6 +363,65 @@ async fn a_complete_export_removes_each_record_that_it_lacks() {
         changes(&new, line).await;
     }
     assert_eq!(state(&new).await, state(&old).await);
+}
+
+/// Returns the lines of all customers, as they are exported at a later time. No two records may be equal.
+async fn export_all_at(time: &str, [old, new]: [&Shop; 2]) -> Vec<Value> {
+    old.travel_to(time);
+    new.travel_to(time);
+
+    let mut lines = Vec::new();
+    for profile in all_items(&old.node, "profiles?history=true&").await {
+        let own = json!({"customerId": profile["customerId"]});
+        let listed = ["history", "emptyHistories"].into_iter().filter_map(|list| profile[list].as_array()).flatten();
+        lines
+            .extend(listed.map(|line| with(with(own.clone(), line.clone()), json!({"exportedBy": "another cluster"}))));
+    }
+    lines
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_export_removes_the_records_of_a_customer_who_has_none_left() {
+    let old = shop().await;
+    let new = shop().await;
+    let removed = lines(&[json!({}), json!({"orderId": "1"})]);
+    old.import(json!({"history": removed})).await;
+    let first = export_all_at("2026-06-01T13:00:00Z", [&old, &new]).await;
+    new.import(json!({"history": first})).await;
+
+    old.import(json!({"history": Vec::from_iter(removed.iter().map(deleted))})).await;
+    let second = export_all_at("2026-06-01T14:00:00Z", [&old, &new]).await;
+    for lines in [&second, &first, &second] {
+        new.import(json!({"history": lines})).await;
+        assert_eq!(state(&new).await, state(&old).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_records_of_an_id_that_is_merged_between_two_exports_count_once() {
+    for (is_merged_first, is_reversed) in [(true, true), (true, false), (false, true), (false, false)] {
+        let old = shop().await;
+        let new = shop().await;
+        let merge = async |shop: &Shop| shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+
+        let of_lead = [json!({"customerId": "lead", "value": 5}), json!({"customerId": "lead", "orderId": "1"})];
+        old.import(json!({"history": ([lines(&of_lead), lines(&[json!({"value": 7})])].concat())})).await;
+        new.import(json!({"history": export_all_at("2026-06-01T13:00:00Z", [&old, &new]).await})).await;
+
+        old.travel_to("2026-06-01T13:30:00Z");
+        merge(&old).await;
+        if is_merged_first {
+            merge(&new).await;
+        }
+
+        let mut second = export_all_at("2026-06-01T14:00:00Z", [&old, &new]).await;
+        if is_reversed {
+            second.reverse();
+        }
+        new.import(json!({"history": second})).await;
+        merge(&new).await;
+        assert_eq!(state(&new).await, state(&old).await, "{is_merged_first}, {is_reversed}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -76,7 +76,7 @@ impl Receipt {
 
 impl Table {
     fn is_empty(&self) -> bool {
-        self.index.is_empty() && !self.readings.have_forgotten()
+        self.index.is_empty() && self.readings.is_empty()
     }
 
     fn place_of(&self, digest: u64) -> Option<usize> {
@@ -173,7 +173,12 @@ impl Receipts {
 
     /// Passes the receipt with this digest from an earlier reading to `export`, which has the record too.
     pub(crate) fn renew(&mut self, digest: u64, export: Export, now: Timestamp) {
-        let is_earlier = |effects: &Effects| effects.export.is_some_and(|own| own.precedes(export));
+        // After a merge at the exporter, an earlier reading has the record under another id.
+        let owners = self.all_of(digest).filter_map(|receipt| receipt.effects?.export);
+        let Some(owner) = owners.min_by_key(|owner| owner.source != export.source) else { return };
+
+        let is_earlier =
+            |effects: &Effects| effects.export.is_some_and(|own| own.source == owner.source && own.at < export.at);
         if !self.all_of(digest).any(|receipt| receipt.effects.as_ref().is_some_and(is_earlier)) {
             return;
         }

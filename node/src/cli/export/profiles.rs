@@ -50,6 +50,8 @@ struct Profile {
     /// Only `GET /profiles` has it.
     #[serde(default)]
     history: Vec<Opaque>,
+    #[serde(default)]
+    empty_histories: Vec<Opaque>,
 }
 
 /// The fields of a record of the decision log that an export reads.
@@ -220,7 +222,9 @@ impl Export<'_> {
     }
 
     fn write_profile(&mut self, profile: Profile) -> anyhow::Result<()> {
-        let Profile { customer_id, visitor, attributes: Opaque(attributes), segments, rows, history } = profile;
+        let Profile { customer_id, visitor, attributes: Opaque(attributes), segments, rows, history, empty_histories } =
+            profile;
+        empty_histories.iter().try_for_each(|Opaque(line)| self.folder.write(HISTORY, line))?;
 
         // With its number, a line counts once even if a page of profiles was read twice.
         let mut seen = BTreeMap::<String, u32>::new();

@@ -245,12 +245,18 @@ impl<'a> Planner<'a> {
         let offer = offer.or(owner);
         let export = self.export(&line, offer, faults);
         let position = position_of(&line, faults).filter(|_| export.is_some());
+        let has_record = [&line.outcome, &line.event_type, &line.order_id, &line.id].into_iter().any(Option::is_some);
+        if line.empty && (has_record || position.is_none()) {
+            faults.add_at("empty", "applies only to a line without a record that an export has written; remove it");
+        }
+
         let (at, day) = at?;
         let kind = kind?;
         let channel = channel.or(implied);
         if let EventKind::Event(event_type) = kind
             && order.is_none()
             && !line.deleted
+            && !line.empty
             && let Some(warning) = warnings::of_event(catalog, event_type)
         {
             self.planned.warnings.insert(format!("{warning}; until then, its lines are skipped"));
@@ -353,6 +359,8 @@ impl<'a> Planner<'a> {
     fn kind<'l>(&self, line: &'l PastLine, faults: &mut Faults) -> Option<EventKind<'l>> {
         let outcomes = self.catalog.outcomes();
         let fault = match (&line.outcome, &line.event_type) {
+            // No metric counts an event without a type, so the profile only learns of the export.
+            (None, None) if line.empty => return Some(EventKind::Event("")),
             (None, Some(event_type)) => return Some(EventKind::Event(&event_type.0)),
             (Some(name), None) => match outcomes.get(&name.0) {
                 None => outcomes.unknown(&name.0),
