@@ -373,6 +373,27 @@ impl Visit {
         others
     }
 
+    /// Returns the profile with the opt-outs of `other`, whom a call about `person` also shows.
+    /// Returns `None` if `other` is a visitor who was merged into `person`.
+    async fn profile_beside(&self, person: &Person, other: &Person) -> Result<Option<Found>, Problem> {
+        let ctx = &self.ctx;
+        let find = async |of: &Person| ctx.handle().find_profile(ctx.tenant(), &of.customer, ctx.deadline).await;
+        if other.is_visitor() && person.proof.is_anonymous() {
+            return self.own_profile(other).await.map(Some);
+        }
+
+        let found = find(other).await?;
+        if found.customer == other.customer || !other.is_visitor() || self.has_key() {
+            return Ok(Some(found));
+        }
+        if found.customer == person.customer || found.customer == find(person).await?.customer {
+            return Ok(None);
+        }
+
+        // The browser has another user now, so it gets its own opt-outs back.
+        self.own_profile(other).await.map(Some)
+    }
+
     /// Returns the person to decide for, and the opt-outs of the call's other ids. Returns `None` if one of the opt-outs
     /// empties the whole site.
     ///
@@ -386,17 +407,11 @@ impl Visit {
         person: &Person,
         shown: &[Person],
     ) -> Result<Option<(Person, Vec<OptOut>)>, Problem> {
-        let ctx = &self.ctx;
         let mut recipient = person.clone();
         let mut profiles = Vec::new();
         for other in self.others(person, shown) {
-            let found = match other.is_visitor() && person.proof.is_anonymous() {
-                true => Box::pin(self.own_profile(&other)).await?,
-                false => Box::pin(ctx.handle().find_profile(ctx.tenant(), &other.customer, ctx.deadline)).await?,
-            };
-            if found.customer == other.customer || !other.is_visitor() {
-                profiles.push((other, found));
-            }
+            let found = Box::pin(self.profile_beside(person, &other)).await?;
+            profiles.extend(found.map(|found| (other, found)));
         }
 
         // A decision honors an opt-out only on its own channel, but the site may have got another channel since the opt-out.

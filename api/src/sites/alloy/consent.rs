@@ -33,13 +33,9 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
         .reduce(|one, other| one && other);
     let is_given = stated_consent.unwrap_or(!was_out);
 
-    let tokens = identity::tokens(identity_map);
-    let customers: Vec<_> = if is_given {
-        tokens.iter().filter_map(|token| visit.signed(token)).collect()
-    } else {
-        let signed_out = identity::signed_out_tokens(identity_map);
-        tokens.iter().chain(&signed_out).filter_map(|token| visit.opting_out(token)).collect()
-    };
+    let tokens = if is_given { identity::tokens(identity_map) } else { identity::all_tokens(identity_map) };
+    let customer = |token: &&str| if is_given { visit.signed(token) } else { visit.opting_out(token) };
+    let customers: Vec<_> = tokens.iter().filter_map(customer).collect();
 
     // A decision honors the opt-outs of all identities, so the choice must reach all of them.
     let mut people = customers.clone();

@@ -116,9 +116,11 @@ impl<'a> Browser<'a> {
     }
 }
 
-/// Returns the identities that have an id, except ECIDs.
+/// Returns the identities that have an id, except ECIDs. A customer token is no ECID, whatever its namespace.
 fn identities(identity_map: &Value) -> impl Iterator<Item = &Value> {
-    let all = members(identity_map).filter(|(namespace, _)| *namespace != ECID).flat_map(|(_, ids)| ids.items());
+    let all = members(identity_map).flat_map(|(namespace, ids)| {
+        ids.items().iter().filter(move |identity| namespace != ECID || token_of(identity).is_some())
+    });
     all.filter(|identity| identity.at("id").as_person_id().is_some())
 }
 
@@ -142,9 +144,9 @@ pub(super) fn tokens(identity_map: &Value) -> Vec<&str> {
     current_identities(identity_map).into_iter().filter_map(token_of).collect()
 }
 
-/// Returns the customer tokens in `identity_map` that have signed out, valid or not.
-pub(super) fn signed_out_tokens(identity_map: &Value) -> Vec<&str> {
-    identities(identity_map).filter(|identity| is_logged_out(identity)).filter_map(token_of).collect()
+/// Like [`tokens`], but includes those that have signed out.
+pub(super) fn all_tokens(identity_map: &Value) -> Vec<&str> {
+    identities(identity_map).filter_map(token_of).collect()
 }
 
 fn token_of(identity: &Value) -> Option<&str> {

@@ -189,7 +189,13 @@ fn admit(visit: &Visit, person: &Person) -> Result<(), Problem> {
 async fn read(visit: &Visit, person: &Person, key: &str) -> HandlerResult {
     admit(visit, person)?;
     let found = visit.own_profile(person).await?;
-    let is_opted_out = visit.is_opted_out(&found);
+    let mut is_opted_out = visit.is_opted_out(&found);
+    if let Some(twin) = visit.twin(person) {
+        let ctx = &visit.ctx;
+        is_opted_out |=
+            visit.is_opted_out(&ctx.handle().find_profile(ctx.tenant(), &twin.customer, ctx.deadline).await?);
+    }
+
     let is_new = !found.exists();
     let profile = found.profile.unwrap_or_default();
     let custom: BTreeMap<_, _> = profile.attributes.iter().map(|(name, value)| (name, Json(value))).collect_by_insert();

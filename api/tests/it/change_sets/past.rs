@@ -395,6 +395,8 @@ async fn a_channel_keeps_its_name_while_that_decides_what_a_metric_counts() {
     let swapped = shop.by(Role::Admin, "POST", "import", file).await.json();
     assert!(swapped["lines"].to_string().contains("would count other events"), "{swapped}");
     shop.put("channels/c2", json!({"name": "telex"})).await;
+    let outdated = json!({"name": "faxed", "events": ["buy"], "filters": filters("fax")});
+    assert_refused(&shop.by(Role::Admin, "POST", "behavioral-metrics", outdated).await, 400, "no channel is named");
 
     let metric = json!({"filters": filters("terminal"), "restart": true});
     let changes = [("channels", "c1", rename), ("behavioral-metrics", "m", metric)];

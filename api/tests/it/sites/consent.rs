@@ -700,6 +700,11 @@ async fn an_alloy_opt_out_reaches_a_signed_out_customer_and_every_ecid() {
         let offer = shop.alloy(&[], json!({"ECID": [{"id": "9"}, {"id": "8"}]})).await;
         assert_eq!(offer.is_empty(), value == "out");
     }
+    assert_eq!(shop.alloy(&[], json!({"ECID": [{"id": signed_out[0]["id"]}]})).await, "");
+
+    shop.node.ok("PUT", "/api/v1/sites/Alloy?wait=all", r#"{"tokenVersion": 1}"#).await;
+    let revoked = json!({"consent": [general("out")], "identityMap": {"CRM": signed_out}});
+    assert_eq!(shop.post(SET_CONSENT, revoked).await.status, 401);
 }
 
 #[tokio::test(start_paused = true)]
@@ -712,6 +717,22 @@ async fn a_browsers_opt_out_holds_when_a_server_decides_with_the_same_user_key()
     assert_eq!(super::visitors::opt_out(&shop, "ue1-a").await, 200);
     assert!(by_server("/api/v2", request.clone()).await.json()["decisions"]["div0"].is_null());
 
+    shop.node.ok("POST", "/api/v1/profiles/ben/merge", r#"{"from": "visitor:23:ue1-a"}"#).await;
+    assert!(by_server("/api/v2", request.clone()).await.json()["decisions"]["div0"].is_null());
+    let user =
+        browse(&shop.node, "GET", "/udb/23/read?userKey=ue1-a", &[("X-Adzerk-ApiKey", &key)], &Value::Null).await;
+    assert_eq!(user.json()["optOut"], true);
+
     by_server("/udb/23/consent?userKey=ue1-a", json!({"consent": {"gdpr": true}})).await;
     assert_eq!(ad_name(&by_server("/api/v2", request).await.json()["decisions"]["div0"]), "Bike");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merged_browsers_opt_out_holds_for_its_next_customer() {
+    let shop = Shop::plain().await;
+    shop.opt_out("visitor:web:v", "channel", Some("web")).await;
+    shop.node.ok("POST", "/api/v1/profiles/ben/merge", r#"{"from": "visitor:web:v"}"#).await;
+
+    let token = shop.token("Web", json!({})).await;
+    assert!(shop.hero(json!({"visitor": "v", "customer": token})).await.is_null());
 }

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use crate::catalog::caps::effective_window;
 use crate::catalog::entity::{Authored, Context, Deletion, Findings};
+use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{filter, text};
 use crate::catalog::validate::flow;
 use crate::catalog::value_kind::Kind;
 use crate::catalog::write::restarts::DroppedCount;
+use crate::expr::operator::Operator;
 use crate::fields::fault::Faults;
 use crate::keys::MetricKey;
 use crate::limits;
@@ -59,7 +61,11 @@ impl Authored for BehavioralMetric {
         text::check_window(self.per, self.window, faults);
         if let Some(filters) = &self.filters {
             let max = limits::METRIC_CONDITIONS_MAX;
-            faults.within("filters", |faults| filter::check_group(filters, max, &check_condition, faults));
+            let check = |condition: &FilterCondition, faults: &mut Faults| {
+                check_condition(condition, faults);
+                check_channel_names(context.tenant, condition, faults);
+            };
+            faults.within("filters", |faults| filter::check_group(filters, max, &check, faults));
         }
         check_dimensions(&self.group_by, faults);
 
@@ -178,6 +184,20 @@ fn check_condition(condition: &FilterCondition, faults: &mut Faults) {
         FilterOperator::Compare(_) => filter::check_comparison(condition, kind, faults),
         FilterOperator::Regex => faults
             .add_at("operator", "cannot be regex in the filter of a metric; use another operator, such as contains"),
+    }
+}
+
+/// Refuses a condition that asks for a channel by a name that none has. The metric would count nothing there.
+fn check_channel_names(tenant: &TenantCatalog, condition: &FilterCondition, faults: &mut Faults) {
+    let is_lookup = matches!(condition.operator, FilterOperator::Compare(Operator::Eq | Operator::In));
+    if condition.field != "channel" || !is_lookup || condition.ignore_case || faults.allows_stale() {
+        return;
+    }
+
+    let values = condition.value.as_list().unwrap_or(std::slice::from_ref(&condition.value));
+    let mut names = values.iter().filter_map(Value::as_text);
+    if let Some(unknown) = names.find(|name| tenant.channels().by_name(name).is_none()) {
+        faults.add_at("value", format!("must be the name of a channel, but no channel is named {:?}", shown(unknown)));
     }
 }
 
