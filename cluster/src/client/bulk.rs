@@ -6,19 +6,21 @@ use std::iter::Peekable;
 use std::ops::Range;
 
 use bincode::Encode;
+use futures_util::FutureExt;
 use proffer_engine::codec;
 use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::command::past::PastRecords;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::redemption::CodeUpdate;
-use proffer_engine::profile::command::{PutRow, ShardOp};
+use proffer_engine::profile::command::{LeftBehind, PutRow, ShardOp};
 use proffer_engine::profile::slots::Slot;
 use proffer_engine::profile::state::codes::PersonalCode;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
+use crate::client::merging::in_batches;
 use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
 use crate::requests::Listing;
 use crate::routing::pause_before_rerouting;
@@ -357,6 +359,12 @@ async fn write_chunks(
 
         let ShardRequest::Write { ops: chunk, .. } = request else { unreachable!("the request was built above") };
         let mut postponed: BTreeMap<_, _> = postponed.into_iter().collect();
+        let moved = postponed.iter().filter(|(_, target)| target.is_some()).map(|(at, _)| (*at, &chunk[*at]));
+        for (at, error) in remember_all(&handle, moved.collect(), deadline).await {
+            postponed.remove(&at);
+            written.refuse(places[at].0.clone(), &error);
+        }
+
         let mut again = Vec::new();
         for (at, ((records, slot), mut op)) in places.into_iter().zip(chunk).enumerate() {
             match postponed.remove(&at) {
@@ -375,6 +383,17 @@ async fn write_chunks(
         }
     }
     (written, Vec::new())
+}
+
+/// Has the merged ids of operations remember their opt-outs and orders. Returns the places at which that has failed.
+async fn remember_all(handle: &Handle, ops: Vec<(usize, &ShardOp)>, deadline: Instant) -> Vec<(usize, Error)> {
+    let calls = ops.into_iter().filter_map(|(at, op)| {
+        let (tenant, customer) = op.customer()?;
+        let left = Some(LeftBehind::of(op)).filter(|left| left != LeftBehind::NOTHING)?;
+        let call = handle.remember(tenant, customer, left, deadline);
+        Some(call.map(move |result| Ok(result.err().map(|error| (at, error)))).boxed())
+    });
+    in_batches(calls.collect()).await.into_iter().flatten().flatten().collect()
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use proffer_engine::profile::apply::merging::key_scope;
 use proffer_engine::profile::command::measuring::{EventRequest, metric_over_budget};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{Forward, Idempotency, PutProfile, Release, ShardOp};
+use proffer_engine::profile::command::{Forward, Idempotency, LeftBehind, PutProfile, Release, ShardOp};
 use proffer_engine::profile::records::{LogRecord, RecordBody};
 use proffer_engine::profile::store::key_table::KeyKind;
 use proffer_engine::value::Value;
@@ -72,7 +72,10 @@ impl Handle {
             let customer = &decide.request.customer;
             let called = match call.ends_alias {
                 true => self.call_ending_alias(&view, customer, retry, &request, call.deadline).await,
-                false => self.call_following_merges(&view, customer, retry, &request, call.deadline).await,
+                false => {
+                    self.call_following_merges(&view, (customer, LeftBehind::NOTHING), retry, &request, call.deadline)
+                        .await
+                }
             };
             let (customer, result) = called.map_err(|error| if tries > 0 { doubt(error) } else { error })?;
 
@@ -197,23 +200,31 @@ impl Handle {
             return Err(Error::Invalid("an outcome or event requires an idempotency key".to_owned()));
         };
 
-        let (kind, order, is_opt_out) = match &event {
-            CustomerEvent::Outcome(request) => (KeyKind::Outcome, &request.order, request.opt_out.is_some()),
-            CustomerEvent::Event(request) => (KeyKind::Event, &request.order, false),
+        let (kind, order, opt_out) = match &event {
+            CustomerEvent::Outcome(request) => (KeyKind::Outcome, &request.order, request.opt_out),
+            CustomerEvent::Event(request) => (KeyKind::Event, &request.order, None),
         };
-        let until = self.time()?.plus_ms(view.catalog.quotas().outcome_key_ms());
+        let now = self.time()?;
+        let mut left = LeftBehind::default();
+        left.opt_outs.extend(opt_out);
+        // A page can invent orders at will.
+        if let Some(order) = order.as_ref().filter(|_| call.trust == Trust::Key) {
+            left.add_order(&order.id, now.plus_ms(view.catalog.quotas().history_ms()));
+        }
+
+        let until = now.plus_ms(view.catalog.quotas().outcome_key_ms());
         let keyed = Forward {
             tenant: view.tenant.clone(),
             customer: event.customer().clone(),
             kind,
             idempotency: Idempotency { key, body, until },
-            is_urgent: is_opt_out || order.as_ref().is_some_and(|order| order.refund.is_some()),
+            is_urgent: opt_out.is_some() || order.as_ref().is_some_and(|order| order.refund.is_some()),
         };
 
         let erasure_digest = self.local().slot_key.digest(event.tenant(), &event.customer().0);
         let record = Arc::new(RecordRequest { event, call, erasure_digest });
         let request = |customer: &CustomerId| ShardRequest::Record(record_for(&record, &keyed, customer));
-        let ShardAnswer::Recorded(responded) = self.call_once(&view, &keyed, &request, call).await? else {
+        let ShardAnswer::Recorded(responded) = self.call_once(&view, (&keyed, &left), &request, call).await? else {
             return Err(Error::Unknown);
         };
         Ok(responded)
@@ -276,7 +287,8 @@ impl Handle {
             is_urgent,
         };
         let request = |id: &CustomerId| write_request(tenant, op(tenant.clone(), id.clone()), call.trust);
-        self.call_once(&*self.known(tenant)?, &keyed, &request, call).await.map(drop)
+        let left = LeftBehind::of(&op(tenant.clone(), customer.clone()));
+        self.call_once(&*self.known(tenant)?, (&keyed, &left), &request, call).await.map(drop)
     }
 
     /// Returns the profile of a customer, or the profile that it was merged into.
@@ -291,7 +303,8 @@ impl Handle {
     ) -> Result<Found, Error> {
         let view = self.known(tenant)?;
         let request = |id: &CustomerId| ShardRequest::Profile { tenant: tenant.clone(), customer: id.clone() };
-        let (customer, result) = self.call_following_merges(&view, customer, Retry::Read, &request, deadline).await?;
+        let (customer, result) =
+            self.call_following_merges(&view, (customer, LeftBehind::NOTHING), Retry::Read, &request, deadline).await?;
         let CallResult::Answered(ShardAnswer::Profile(profile), revision) = result else { return Err(Error::Unknown) };
         let view = match self.view_since(&view, revision, deadline.min(Instant::now() + REVISION_WAIT)).await {
             Ok(newer) => newer,
@@ -392,15 +405,17 @@ impl Handle {
         Call { deadline, trust, .. }: Call,
     ) -> Result<CustomerId, Error> {
         let request = |id: &CustomerId| write_request(tenant, op(tenant.clone(), id.clone()), trust);
-        let retry = Retry::of(&op(tenant.clone(), customer.clone()));
-        Ok(self.call_following_merges(&*self.known(tenant)?, customer, retry, &request, deadline).await?.0)
+        let first = op(tenant.clone(), customer.clone());
+        let named = (customer, &LeftBehind::of(&first));
+        Ok(self.call_following_merges(&*self.known(tenant)?, named, Retry::of(&first), &request, deadline).await?.0)
     }
 
     /// As [`Handle::call`], but follows a profile that was merged into another. Returns the id that answered, with the result.
+    /// Before the call leaves the `named` id, that id remembers `left`.
     pub(super) async fn call_following_merges(
         &self,
         view: &TenantView,
-        named: &CustomerId,
+        (named, left): (&CustomerId, &LeftBehind),
         retry: Retry,
         request: MakeRequest<'_>,
         deadline: Instant,
@@ -410,7 +425,14 @@ impl Handle {
         let mut in_doubt = false;
         loop {
             match self.call(view, &customer, retry, request, deadline).await {
-                Err(Error::Moved { into }) if moves < MOVES_MAX => (customer, moves) = (into, moves + 1),
+                Err(Error::Moved { into }) if moves < MOVES_MAX => {
+                    if customer == *named && left != LeftBehind::NOTHING {
+                        let remembered = Box::pin(self.remember(&view.tenant, named, left.clone(), deadline)).await;
+                        remembered.map_err(|error| if in_doubt { error.in_doubt() } else { error })?;
+                    }
+                    customer = into;
+                    moves += 1;
+                }
                 // After a lost attempt, a move is reported as an unknown outcome. A second call finds it, and keeps the doubt.
                 Err(Error::Unknown) if retry == Retry::Idempotent && !in_doubt && Instant::now() < deadline => {
                     in_doubt = true
@@ -426,7 +448,7 @@ impl Handle {
     async fn call_once(
         &self,
         view: &TenantView,
-        keyed: &Forward,
+        (keyed, left): (&Forward, &LeftBehind),
         request: MakeRequest<'_>,
         call @ Call { deadline, trust, .. }: Call,
     ) -> Result<ShardAnswer, Error> {
@@ -440,6 +462,10 @@ impl Handle {
                 Ok(CallResult::Answered(answer, _)) => return Ok(answer),
                 Ok(CallResult::Decided(_) | CallResult::DecidedElsewhere(_)) => return Err(Error::Unknown),
                 Err(Error::Moved { into }) if moves < MOVES_MAX => {
+                    if customer == keyed.customer && left != LeftBehind::NOTHING {
+                        let remembered = Box::pin(self.remember(&view.tenant, &customer, left.clone(), deadline)).await;
+                        remembered.map_err(|error| doubt(error, in_doubt))?;
+                    }
                     customer = into;
                     Some(self.local().slot(&view.tenant, &customer))
                 }

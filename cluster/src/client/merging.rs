@@ -18,7 +18,7 @@ use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::apply::merging::{OpenMerge, Unmergeable};
 use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{Merge, MergeStep, ProfileTransfer, ShardOp};
+use proffer_engine::profile::command::{LeftBehind, Merge, MergeStep, ProfileTransfer, ShardOp};
 use proffer_engine::profile::state::merges::{Arrival, Arriving, Leaving, MergeId, Merges};
 use proffer_engine::profile::state::suppression::{ErasedOrder, Heirs};
 use proffer_engine::time::{Span, Timestamp};
@@ -378,6 +378,22 @@ impl Handle {
         Ok(())
     }
 
+    /// Has a merged id note the opt-outs and orders that a call under it is about to store in another profile.
+    ///
+    /// # Errors
+    /// [`Error::Order`] if an earlier user of the id has one of the orders; and see [`Error`].
+    pub(super) async fn remember(
+        &self,
+        tenant: &TenantId,
+        id: &CustomerId,
+        left: LeftBehind,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let step = MergeStep::Remember(left);
+        let merge = Merge { tenant: tenant.clone(), customer: id.clone(), merge: MergeId::default(), step };
+        self.write_one(tenant, id, ShardOp::Merge(Box::new(merge)), Call::until(deadline)).await
+    }
+
     /// Returns the customer that `id` was merged into, if any, and the merges that `id` knows of.
     async fn links(
         &self,
@@ -583,7 +599,7 @@ fn longest_alias(merged_at: Timestamp) -> Span {
 }
 
 /// Runs calls to shards a few at a time, because all at once could overflow a shard's inbox.
-async fn in_batches<T>(mut calls: Vec<BoxFuture<'_, Result<T, Error>>>) -> Result<Vec<T>, Error> {
+pub(super) async fn in_batches<T>(mut calls: Vec<BoxFuture<'_, Result<T, Error>>>) -> Result<Vec<T>, Error> {
     const BATCH: usize = 64;
     let mut results = Vec::new();
     while !calls.is_empty() {

@@ -13,6 +13,7 @@ use proffer_engine::keys::{CustomerId, OfferKey, PoolKey, TenantId};
 use proffer_engine::model::Status;
 use proffer_engine::model::code_pool::{CodeState, PoolKind};
 use proffer_engine::profile::apply::redemptions::{CodeOwner, OwnerSearch};
+use proffer_engine::profile::command::LeftBehind;
 use proffer_engine::profile::command::decision::CODE;
 use proffer_engine::profile::command::redemption::{CodeCall, CodeStep, Rejection, Shortage, Verdict};
 use proffer_engine::profile::state::codes::{GeneratedCodes, PersonalCode};
@@ -85,6 +86,11 @@ impl Handle {
     async fn find_verdict(&self, view: &TenantView, code: CodeRequest, deadline: Instant) -> Result<Verdict, Error> {
         let mut code = Arc::new(code);
         let mut sold_out = Vec::new();
+        let mut left = LeftBehind::default();
+        if let Some(order_id) = code.call.step.order_id() {
+            left.add_order(order_id, self.time()?.plus_ms(view.catalog.quotas().history_ms()));
+        }
+
         loop {
             let request = |customer: &CustomerId| {
                 let mut code = Arc::clone(&code);
@@ -93,8 +99,8 @@ impl Handle {
                 }
                 ShardRequest::Code(code)
             };
-            let called =
-                self.call_following_merges(view, &code.request.customer, Retry::Idempotent, &request, deadline);
+            let named = (&code.request.customer, &left);
+            let called = self.call_following_merges(view, named, Retry::Idempotent, &request, deadline);
             let Shortage { offer, accounts, accepted } = match called.await?.1 {
                 CallResult::Answered(ShardAnswer::Code(verdict), _) => return Ok(*verdict),
                 CallResult::Answered(ShardAnswer::Short(shortage), _) => *shortage,

@@ -127,6 +127,7 @@ impl EscrowClient {
                     | MergeStep::Forget
                     | MergeStep::Suppress { .. }
                     | MergeStep::Redirect { .. }
+                    | MergeStep::Remember(_)
                     | MergeStep::Unlink => &[],
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));

@@ -37,6 +37,11 @@ impl ShardLeader {
         if let Some(Err(refusal)) = subject.profile.map(|profile| profile.check_active(now)) {
             return after_commit(read, Err(refused(&refusal)));
         }
+        if let Some((profile, order_id)) = subject.profile.zip(code.call.step.order_id())
+            && let Err(refusal) = profile.check_order_is_own(order_id, (&id.tenant, &secret), true)
+        {
+            return after_commit(read, Err(refused(&refusal)));
+        }
 
         let customer = secret.digest(&id.tenant, &id.customer.0);
         let blocked_until = code.call.blocked_until.max(self.failed_tries.blocked_until(customer, now));

@@ -34,6 +34,10 @@ impl MissingOrder {
             return Ok(Some(MissingOrder::Erased));
         }
 
+        if history.merges.moved_order(id).is_some() {
+            return Ok(None);
+        }
+
         let order = history.orders.get(hash);
         let is_unknown = order.is_none_or(|order| order.until <= ctx.now() || order.reports().next().is_none());
         Ok(is_unknown.then_some(MissingOrder::Unknown))

@@ -1,6 +1,7 @@
 //! The law "Person" of docs/adr/0079: all ids of a person act alike, and only an opt-in lifts an opt-out.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -17,6 +18,9 @@ use super::{NOTHING, Shop, names};
 use crate::decision_log;
 use crate::ledger::all_items;
 use crate::node::key_of;
+
+/// The number of idempotency keys that [`try_order`] has used.
+static KEYS: AtomicUsize = AtomicUsize::new(0);
 
 async fn status(shop: &Shop, method: &str, path: &str, body: Value) -> u16 {
     let body = if body.is_null() { String::new() } else { body.to_string() };
@@ -219,6 +223,18 @@ async fn order(shop: &Shop, id: &str, order: &str, value: i32) -> Value {
     shop.report("respond", body).await
 }
 
+/// Like [`order`], but returns the problem if the call is refused.
+async fn try_order(shop: &Shop, id: &str, order: &str, value: i32) -> Value {
+    let key = format!("k{}", KEYS.fetch_add(1, Ordering::Relaxed));
+    let body = json!({"customerId": id, "offerId": "A", "outcome": "conversion", "orderId": order, "conversionValue": value,
+        "idempotencyKey": key});
+    shop.node.call("POST", "/api/v1/respond", &body.to_string()).await.json()
+}
+
+fn is_refused_as_moved(answer: &Value) -> bool {
+    answer["status"] == 400 && answer.to_string().contains("send it with that customer's id")
+}
+
 /// Returns the conversions and the revenue in the offer's report, and the spent units of its global cap.
 async fn totals(shop: &Shop) -> Value {
     let report = shop.get("reports?groupBy=offer").await;
@@ -297,6 +313,44 @@ async fn a_refund_without_an_id_that_both_ids_have_reported_counts_once_after_th
     assert_eq!(totals(&shop).await, json!([1, 35, null]));
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_order_stays_with_its_customer_after_a_sign_out() {
+    for (guest, is_merged_first) in [("visitor:web:v", false), ("visitor:web:v", true), ("key", false), ("key", true)] {
+        let shop = Shop::with_cap(json!({"scope": "global", "limit": 100, "countOn": "conversion"})).await;
+        shop.post("code-pools", json!({"name": "P", "offerId": "A", "kind": "shared", "code": "SALE"})).await;
+        let redemption = json!({"customerId": guest, "code": "SALE", "cartId": "1", "orderId": "1"});
+        let redemptions = async || shop.get("reports?groupBy=offer").await["items"][0]["redemptions"].take();
+        if is_merged_first {
+            assert_eq!(merge(&shop, guest, "lead").await, 200);
+        }
+
+        shop.post("redemptions/redeem", redemption.clone()).await;
+        order(&shop, guest, "1", 100).await;
+        assert_eq!(merge(&shop, guest, "lead").await, 200);
+        assert_eq!(status(&shop, "DELETE", &format!("profiles/{guest}/alias"), Value::Null).await, 204);
+        assert_eq!(merge(&shop, "lead", "ann").await, 200);
+
+        assert_eq!(order(&shop, guest, "1", 100).await["repeat"], true);
+        assert!(order(&shop, guest, "1", -30).await["waitingForOrder"].is_null());
+        let event = json!({"customerId": guest, "type": "refund", "orderId": "1", "refundId": "r", "value": -20});
+        shop.report("events", event).await;
+        shop.post("redemptions/redeem", redemption.clone()).await;
+        assert_eq!(totals(&shop).await, json!([1, 50, 1]));
+        assert_eq!(redemptions().await, 1);
+        shop.post("redemptions/refund", redemption).await;
+        assert_eq!(redemptions().await.as_i64().unwrap_or(0), 0);
+
+        // The next user's link must not take the order along, and neither may an import.
+        let line = json!({"customerId": guest, "offerId": "A", "outcome": "conversion", "orderId": "1",
+            "timestamp": "2026-05-01T12:00:00Z"});
+        assert!(status(&shop, "POST", "import/history", line.clone()).await >= 400);
+        assert_eq!(merge(&shop, guest, "ben").await, 200);
+        assert!(status(&shop, "POST", "import/history", line).await >= 400);
+        assert!(is_refused_as_moved(&try_order(&shop, guest, "1", 100).await));
+        assert_eq!(totals(&shop).await, json!([1, 50, 1]));
+    }
+}
+
 /// The state of one id in the model.
 #[derive(Default)]
 struct Id {
@@ -308,6 +362,8 @@ struct Id {
     orders: BTreeSet<usize>,
     /// The orders of a device's erased user. The next user does not inherit them.
     erased_orders: BTreeSet<usize>,
+    /// The orders that have gone to other profiles through this id's links.
+    moved_orders: BTreeSet<usize>,
 }
 
 /// The naive model. Its calls return the expected status.
@@ -343,6 +399,7 @@ impl People {
         self.0[target].is_opted_out |= self.0[from].is_opted_out;
 
         let orders = std::mem::take(&mut self.0[from].orders);
+        self.0[from].moved_orders.extend(&orders);
         self.0[target].orders.extend(orders);
         self.0[from].erased_orders.clear();
 
@@ -407,6 +464,7 @@ impl People {
             }
             2 | 3 => {
                 self.0[person].is_opted_out = true;
+                self.0[id].is_opted_out = true;
                 match is_bulk {
                     true => ("POST", "import/opt-outs".to_owned(), json!({"customerId": name}), 200),
                     false => ("PUT", format!("{path}/preferences"), json!({"optOuts": [{"scope": "all"}]}), 200),
@@ -420,10 +478,14 @@ impl People {
             }
             7..=9 => {
                 let number = other % 2;
+                let has_moved = [id, person].iter().any(|known| self.0[*known].moved_orders.contains(&number));
                 let Id { orders, erased_orders, .. } = &mut self.0[person];
-                let is_new = !erased_orders.contains(&number) && orders.insert(number);
+                let is_new = !has_moved && !erased_orders.contains(&number) && orders.insert(number);
+                self.0[id].moved_orders.extend((id != person).then_some(number));
+
                 eprintln!("order {number} of {name}");
-                assert_eq!(order(shop, &name, &number.to_string(), 10).await["repeat"], !is_new);
+                let answer = try_order(shop, &name, &number.to_string(), 10).await;
+                assert!(answer["repeat"] == !is_new || has_moved && is_refused_as_moved(&answer), "{answer}");
                 return;
             }
             _ => ("POST", format!("{path}/merge"), json!({"from": self.0[other].name}), self.merge(other, id)),

@@ -22,6 +22,7 @@ impl<L: StateReader> Draft<'_, L> {
         match event.order.as_deref() {
             Some(order) if profile.interactions.as_ref().is_some_and(|of| of.is_erased_order(order.hash)) => {}
             Some(order) => {
+                self.check_order_is_own(&id, &profile, order)?;
                 let fact = order.fact(self.trust.into(), at, None, &event.metrics.feeds);
                 let recorded = self.record_fact(&id, &mut profile, order, &fact, Default::default())?;
                 profile.interactions.get_or_insert_default().metrics.forget(&event.metrics.deleted);

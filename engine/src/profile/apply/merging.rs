@@ -3,6 +3,8 @@
 //! Each step names its merge and checks the profile's progress, so a repeated, late or reordered step changes nothing.
 //! The exception is [`MergeStep::Expect`], which callers must not repeat.
 
+use std::collections::BTreeSet;
+
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -15,9 +17,11 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
-use crate::profile::ledger::facts::UnitState;
+use crate::profile::ledger::facts::{Order, OrderFacts, UnitState};
 use crate::profile::records::RecordBody;
-use crate::profile::state::merges::{Arrival, Arriving, Away, Leaving, LoggedId, MergeId, Merges, SealedUnits, unlink};
+use crate::profile::state::merges::{
+    Arrival, Arriving, Away, Leaving, LoggedId, MergeId, Merges, MovedOrder, SealedUnits, unlink,
+};
 use crate::profile::state::suppression::{ErasedOrder, Heirs};
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -226,8 +230,9 @@ impl<L: StateReader> Draft<'_, L> {
             }
             MergeStep::Suppress { person, opt_outs, orders } => self.suppress(&mut profile, person, opt_outs, orders),
             MergeStep::Redirect { from, into } if left_by == Some(merge.merge) => {
-                self.redirect(&mut profile, from, into)
+                self.redirect(&id, &mut profile, from, into)
             }
+            MergeStep::Remember(left) => self.remember(&id, &mut profile, left)?,
             MergeStep::Leave | MergeStep::Reopen | MergeStep::Redirect { .. } => {}
         }
         self.store_profile(id, profile);
@@ -346,6 +351,10 @@ impl<L: StateReader> Draft<'_, L> {
             let inherited = transfer.arrivals.iter().filter(|arrival| arrival.from != merge.customer);
             known.arrivals.extend(inherited.map(|arrival| Arrival { via: Some(merge.merge), ..arrival.clone() }));
             known.former_ids.extend(transfer.former_ids.iter().chain([&own]));
+            if !known.moved_orders.is_empty() {
+                let returned: BTreeSet<u64> = orders.iter().map(|order| Order::hash_of(&order.id, None)).collect();
+                known.moved_orders.retain(|order| !returned.contains(&order.hash));
+            }
         });
         if profile.merges().is_some_and(Merges::is_over_limit) {
             return Err(Refusal::Unmergeable(Unmergeable::TooMany));
@@ -366,7 +375,15 @@ impl<L: StateReader> Draft<'_, L> {
         let now = self.now();
         let is_device = id.customer.is_visitor();
         let until = if is_device { now.plus_ms(MERGED_MS) } else { Timestamp::FOREVER };
-        let InteractionHistory { merges, opt_outs, .. } = *history;
+        let InteractionHistory { mut merges, opt_outs, orders, .. } = *history;
+        if let Some(person) = merges.away().map(|away| self.digest_of_person(&id.tenant, &away.into)) {
+            // The hashes of an earlier user's erased orders end here.
+            merges.change(|known| known.erased_orders.clear());
+            let moved =
+                |order: OrderFacts| MovedOrder { hash: Order::hash_of(&order.id, None), until: order.until, person };
+            merges.add_moved_orders(orders.iter().filter(|order| !order.id.is_empty()).map(moved));
+        }
+
         let leaving = Leaving::Gone(until, opt_outs);
         let away = merges.away().map(|away| Away { merged_before: now, leaving, ..away.clone() });
 
@@ -374,6 +391,7 @@ impl<L: StateReader> Draft<'_, L> {
         profile.interactions.get_or_insert_default().merges.change(|known| {
             known.away = away;
             known.ended_links = merges.ended_links().to_vec();
+            known.moved_orders = merges.moved_orders().to_vec();
         });
     }
 
@@ -391,12 +409,14 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    fn redirect(&self, profile: &mut Profile, from: &CustomerId, into: &CustomerId) {
+    fn redirect(&self, id: &ProfileId, profile: &mut Profile, from: &CustomerId, into: &CustomerId) {
+        let [old, new] = [from, into].map(|person| self.digest_of_person(&id.tenant, person));
         let has_left_for = |away: &Away| away.into == *from && !matches!(away.leaving, Leaving::Sealed(_));
         profile.interactions.get_or_insert_default().merges.change(|known| {
             if let Some(away) = known.away.as_mut().filter(|away| has_left_for(away)) {
                 away.into = into.clone();
                 away.at = self.now();
+                known.moved_orders.iter_mut().filter(|order| order.person == old).for_each(|order| order.person = new);
             }
         });
     }
@@ -404,7 +424,8 @@ impl<L: StateReader> Draft<'_, L> {
     fn suppress(&self, profile: &mut Profile, person: &CustomerId, opt_outs: &[OptOut], orders: &[ErasedOrder]) {
         let state = profile.check_active(self.now());
         if profile.is_empty() || state == Err(Refusal::Moved { into: person.clone() }) {
-            *profile = Profile::suppression(opt_outs, orders);
+            let replaced = std::mem::replace(profile, Profile::suppression(opt_outs, orders));
+            profile.keep_links_of(&replaced);
         } else if state.is_ok() {
             let history = profile.interactions.get_or_insert_default();
             opt_outs.iter().for_each(|opt_out| history.bar(*opt_out));

@@ -141,10 +141,7 @@ impl ShardState {
         let away = profile.away().filter(|away| !matches!(away.leaving, Leaving::Unlinked { .. }));
         let target = away.map(|away| ProfileId { tenant: id.tenant.clone(), customer: away.into.clone() });
 
-        let history = profile.interactions.get_or_insert_default();
-        if !history.merges.keep_in_alias(opt_out) {
-            history.bar(opt_out);
-        }
+        profile.add_own_opt_out(opt_out);
         draft.store_profile(id, profile);
         let caller = Caller { idle_seconds: quotas.visitor_idle_seconds, ..Caller::default() };
         draft.note_visit(&ShardOp::Tick, &caller, exported_at.max(now));

@@ -180,6 +180,7 @@ impl<L: StateReader> Draft<'_, L> {
         if profile.interactions.as_ref().is_some_and(|history| history.is_erased_order(order.hash)) {
             return Ok(self.ignore_erased_order(id, respond, order));
         }
+        self.check_order_is_own(id, profile, order)?;
 
         if order.is_mention {
             let candidate = Candidate::new(respond, order, Basis::Mention, self.trust);
@@ -327,6 +328,10 @@ impl<L: StateReader> Draft<'_, L> {
         let history = profile.interactions.get_or_insert_default();
         if history.is_erased_order(order.hash) {
             return Ok(Recorded::default());
+        }
+        // The import's other records must not follow this order.
+        if history.merges.moved_order(&order.id).is_some() {
+            return Err(OrderError::Moved.into());
         }
 
         let mut units = Vec::new();

@@ -112,7 +112,9 @@ impl ShardOp {
             ShardOp::PatchProfile { tenant, patch, .. } => {
                 Some((tenant, or_opt_out(Priority::Data, !patch.opt_outs.add.is_empty())))
             }
-            ShardOp::Merge(merge) => match merge.step {
+            ShardOp::Merge(merge) => match &merge.step {
+                // A full table must not keep the opt-out from the person's own profile.
+                MergeStep::Remember(left) => left.opt_outs.is_empty().then_some((&merge.tenant, Priority::OptOut)),
                 MergeStep::Expect { .. } | MergeStep::Seal { .. } => Some((&merge.tenant, Priority::Data)),
                 MergeStep::Receive(_) => Some((&merge.tenant, Priority::Transfer)),
                 MergeStep::Leave

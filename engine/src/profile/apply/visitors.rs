@@ -99,6 +99,8 @@ impl InteractionHistory {
         let erased: Vec<_> =
             self.merges.erased_orders().iter().copied().filter(|order| order.heirs != Heirs::NoDevices).collect();
         let expiries = orders.iter().map(|order| order.until).chain(erased.iter().map(|order| order.until));
+        let moved = self.merges.moved_orders();
+        let expiries = expiries.chain(moved.iter().map(|order| order.until));
         let until = expiries.chain(links.iter().map(EndedLink::expiry)).max()?;
 
         let mut kept = InteractionHistory::of_orders(&orders, now);
@@ -108,6 +110,7 @@ impl InteractionHistory {
         kept.merges.change(|known| known.ended_links = links);
         kept.opt_outs.clone_from(&self.opt_outs);
         kept.add_erased_orders(&erased);
+        kept.merges.add_moved_orders(moved.iter().copied());
         kept.merges.change(|known| known.is_dropped = true);
         Some((kept, until))
     }

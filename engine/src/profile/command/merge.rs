@@ -6,7 +6,8 @@ use crate::budget::escrow::EscrowAccount;
 use crate::budget::loans::LentTotals;
 use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, OptOut, SchemaKey, TenantId};
-use crate::profile::command::Idempotency;
+use crate::profile::command::{Idempotency, ShardOp};
+use crate::profile::ledger::facts::Order;
 use crate::profile::state::merges::{Arrival, LoggedId, MergeId, SealedUnits};
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::{Exposure, InteractionHistory};
@@ -76,6 +77,39 @@ pub enum MergeStep {
         /// The customer id of the new target.
         into: CustomerId,
     },
+    /// At the source of an earlier merge: note what a call under its id is about to store at the target.
+    Remember(LeftBehind),
+}
+
+/// The parts of a call under a merged id that must still hold for that id after its link has ended.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct LeftBehind {
+    /// The opt-outs that the call adds.
+    pub opt_outs: Vec<OptOut>,
+    /// The hash of each `orderId` that the call names, and the time at which that order expires.
+    pub(crate) orders: Vec<(u64, Timestamp)>,
+}
+
+impl LeftBehind {
+    /// Nothing, for a call that has neither opt-outs nor orders.
+    pub const NOTHING: &LeftBehind = &LeftBehind { opt_outs: Vec::new(), orders: Vec::new() };
+
+    /// Adds an order that expires at `until`.
+    pub fn add_order(&mut self, order_id: &str, until: Timestamp) {
+        self.orders.push((Order::hash_of(order_id, None), until));
+    }
+
+    /// Returns the opt-outs of a patch, or the orders of an import.
+    pub fn of(op: &ShardOp) -> Self {
+        let mut left = LeftBehind::default();
+        if let ShardOp::PatchProfile { patch, .. } = op {
+            left.opt_outs.clone_from(&patch.opt_outs.add);
+        } else if let ShardOp::Past(past) = op {
+            let orders = past.records.iter().filter_map(|record| record.order.as_deref());
+            orders.filter(|order| !order.id.is_empty()).for_each(|order| left.add_order(&order.id, order.until));
+        }
+        left
+    }
 }
 
 /// The contents of a profile, in a form that another shard can read.

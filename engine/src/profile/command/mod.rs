@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-pub use self::merge::{Forward, Merge, MergeStep, ProfileTransfer};
+pub use self::merge::{Forward, LeftBehind, Merge, MergeStep, ProfileTransfer};
 use crate::budget::message::{AccountId, EscrowMessage};
 use crate::codec::decoded_size;
 use crate::keys::{
@@ -217,7 +217,15 @@ impl ShardOp {
 
     /// Returns the slot of the customer that the operation is about; `None` for an operation on the whole shard.
     pub fn slot(&self, key: &SlotKey) -> Option<Slot> {
-        let (tenant, customer) = match self {
+        if let ShardOp::ListErasure { digest, .. } = self {
+            return Some(Slot::of(*digest));
+        }
+        self.customer().map(|(tenant, customer)| key.slot(tenant, &customer.0))
+    }
+
+    /// Returns the customer whose id the operation names.
+    pub fn customer(&self) -> Option<(&TenantId, &CustomerId)> {
+        Some(match self {
             ShardOp::PutProfile(put) => (&put.tenant, &put.customer),
             ShardOp::PutRow(put) => (&put.tenant, &put.customer),
             ShardOp::Take(take) => (&take.tenant, &take.customer),
@@ -232,8 +240,8 @@ impl ShardOp {
             ShardOp::DeleteProfile { tenant, customer, .. }
             | ShardOp::PatchProfile { tenant, customer, .. }
             | ShardOp::TrimHistory { tenant, customer, .. } => (tenant, customer),
-            ShardOp::ListErasure { digest, .. } => return Some(Slot::of(*digest)),
-            ShardOp::Tick
+            ShardOp::ListErasure { .. }
+            | ShardOp::Tick
             | ShardOp::Lapse(_)
             | ShardOp::Fence(_)
             | ShardOp::Level(_)
@@ -241,8 +249,7 @@ impl ShardOp {
             | ShardOp::KeepUpEvidence { .. }
             | ShardOp::Log(_)
             | ShardOp::Handover(_) => return None,
-        };
-        Some(key.slot(tenant, &customer.0))
+        })
     }
 }
 

@@ -122,3 +122,13 @@ pub struct CodeUpdate {
     /// The numbers of revoked codes that the shard would give out next. It spends their units instead.
     pub skipped: Vec<(AccountId, Range<u64>)>,
 }
+
+impl CodeStep {
+    /// Returns the id of the order that the step redeems or refunds.
+    pub fn order_id(&self) -> Option<&str> {
+        match self {
+            CodeStep::Redeem(id) | CodeStep::Refund(id) => Some(id),
+            CodeStep::Check | CodeStep::Hold | CodeStep::Release => None,
+        }
+    }
+}

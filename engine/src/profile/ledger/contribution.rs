@@ -43,6 +43,12 @@ pub enum OrderError {
         "is one more than the {PAGE_ORDERS_PER_DAY} orders that pages may report for one person and day; send it from a server"
     )]
     TooManyFromPages,
+    /// The order went to a customer whom the call's id no longer leads to.
+    #[error(
+        "names an order that went to another customer while this id was merged into that customer; \
+         send it with that customer's id"
+    )]
+    Moved,
 }
 
 /// The counts of one order.

@@ -1,10 +1,13 @@
 //! A profile's merge state: the id that it was merged into, or the ids that were merged into it (docs/adr/0023).
 
+use std::cmp::Reverse;
+
 use bincode::de::Decoder;
 use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
 use crate::budget::loans::Loan;
+use crate::collections::SortDyn;
 use crate::keys::{CustomerId, OptOut};
 use crate::limits::{ERASED_ORDERS_PER_PROFILE, MERGED_IDS_MAX, MERGED_MS, MERGES_PER_PROFILE};
 use crate::profile::command::trust::Trust;
@@ -35,6 +38,32 @@ pub(crate) struct Known {
     pub(crate) is_dropped: bool,
     /// The orders that the person had before an erasure, sorted by hash.
     pub(crate) erased_orders: Vec<ErasedOrder>,
+    /// The orders that went to other profiles through the id's links, sorted by hash.
+    pub(crate) moved_orders: Vec<MovedOrder>,
+}
+
+/// An order that was reported under a merged id, and that another profile has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct MovedOrder {
+    /// The hash of the `orderId`. It also stands for the order's redemptions.
+    pub(crate) hash: u64,
+    /// The time at which the order's facts expire.
+    pub(crate) until: Timestamp,
+    /// The keyed hash of the customer who has the order.
+    pub(crate) person: u64,
+}
+
+impl Known {
+    /// Drops the oldest moved orders that have no room. They share one limit with the erased orders.
+    pub(crate) fn trim_moved_orders(&mut self) {
+        let room = ERASED_ORDERS_PER_PROFILE.saturating_sub(self.erased_orders.len());
+        if self.moved_orders.len() > room {
+            self.moved_orders.sort_dyn_by_key(|order| Reverse(order.until));
+            self.moved_orders.truncate(room);
+            self.moved_orders.sort_dyn_by_key(|order| order.hash);
+        }
+        self.moved_orders.shrink_to_fit();
+    }
 }
 
 /// A customer id in the decision log, and the time in which the id stood for one person. A browser's id can pass from
@@ -166,7 +195,7 @@ impl<C> Decode<C> for Merges {
                 && (known.away.as_ref().is_none_or(|away| matches!(away.leaving, Leaving::Sealed(_)))
                     || known.arrivals.is_empty())
                 && known.arrivals.len().max(known.former_ids.len()) <= MERGED_IDS_MAX
-                && known.erased_orders.len() <= ERASED_ORDERS_PER_PROFILE
+                && known.erased_orders.len() + known.moved_orders.len() <= ERASED_ORDERS_PER_PROFILE
         });
         if is_sound {
             Ok(Merges(known))
@@ -257,6 +286,20 @@ impl Merges {
         self.0.as_ref().map_or(&[], |known| &known.erased_orders)
     }
 
+    pub(crate) fn moved_orders(&self) -> &[MovedOrder] {
+        self.0.as_ref().map_or(&[], |known| &known.moved_orders)
+    }
+
+    /// Adds moved orders. An order that is known already keeps its person and its expiry.
+    pub(crate) fn add_moved_orders(&mut self, more: impl IntoIterator<Item = MovedOrder>) {
+        self.change(|known| {
+            known.moved_orders.extend(more);
+            known.moved_orders.sort_dyn_by_key(|order| order.hash);
+            known.moved_orders.dedup_by_key(|order| order.hash);
+            known.trim_moved_orders();
+        });
+    }
+
     /// Adds an opt-out to a profile that is an alias of another. Returns false if the profile is not an alias.
     pub(crate) fn keep_in_alias(&mut self, opt_out: OptOut) -> bool {
         let away = self.0.as_mut().and_then(|known| known.away.as_mut());
@@ -291,7 +334,7 @@ impl Merges {
             || self.arrivals().iter().any(|arrival| arrival.arriving != Arriving::Settled)
     }
 
-    /// Drops the erased orders and the records of completed merges that have expired. A merged visitor's id then no
+    /// Drops the erased and moved orders and the records of completed merges that have expired. A merged visitor's id then no
     /// longer leads to its target.
     pub(crate) fn lapse(&mut self, now: Timestamp) {
         let Some(known) = &mut self.0 else { return };
@@ -300,6 +343,7 @@ impl Merges {
         known.former_ids.retain(|id| now < id.through.plus_ms(MERGED_MS));
         known.ended_links.retain(|link| now < link.expiry());
         known.erased_orders.retain(|order| now < order.until);
+        known.moved_orders.retain(|order| now < order.until);
         self.tidy();
     }
 
@@ -307,7 +351,8 @@ impl Merges {
     pub(crate) fn due(&self) -> Option<Timestamp> {
         let gone = self.away().and_then(|away| away.leaving.until()).filter(|until| *until < Timestamp::FOREVER);
         let former = self.former_ids().iter().map(|id| id.through.plus_ms(MERGED_MS));
-        let orders = self.erased_orders().iter().map(|order| order.until);
+        let erased = self.erased_orders().iter().map(|order| order.until);
+        let orders = erased.chain(self.moved_orders().iter().map(|order| order.until));
         let links = self.ended_links().iter().map(EndedLink::expiry).chain(gone);
         self.arrivals().iter().filter_map(Arrival::expiry).chain(former).chain(orders).chain(links).min()
     }
@@ -327,7 +372,8 @@ impl Merges {
                 }
         });
         let arrivals = self.arrivals().iter().map(|arrival| size_of::<Arrival>() + arrival.from.0.len());
-        let hashes = size_of_val(self.former_ids()) + size_of_val(self.erased_orders());
+        let hashes =
+            size_of_val(self.former_ids()) + size_of_val(self.erased_orders()) + size_of_val(self.moved_orders());
         size_of::<Known>() + away + arrivals.sum::<usize>() + hashes + size_of_val(self.ended_links())
     }
 

@@ -12,6 +12,7 @@ pub mod codes;
 pub(super) mod combining;
 pub mod keyed;
 pub(super) mod lapse;
+mod left_behind;
 pub mod merges;
 pub mod metrics;
 pub mod pages;

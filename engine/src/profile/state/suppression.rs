@@ -91,6 +91,7 @@ impl InteractionHistory {
 
             orders.sort_dyn_by_key(|order| order.hash);
             orders.shrink_to_fit();
+            known.trim_moved_orders();
         });
     }
 }
@@ -116,11 +117,15 @@ impl Profile {
         suppression
     }
 
-    /// Copies the ended links of the `replaced` profile into this suppression.
+    /// Copies the ended links and the moved orders of the `replaced` profile into this suppression.
     pub(crate) fn keep_links_of(&mut self, replaced: &Profile) {
-        let Some(links) = replaced.merges().map(Merges::ended_links).filter(|links| !links.is_empty()) else { return };
-        self.interactions.get_or_insert_default().merges.change(|known| {
-            known.ended_links = links.to_vec();
+        let has_links = |merges: &&Merges| !merges.ended_links().is_empty() || !merges.moved_orders().is_empty();
+        let Some(earlier) = replaced.merges().filter(has_links) else { return };
+
+        let merges = &mut self.interactions.get_or_insert_default().merges;
+        merges.add_moved_orders(earlier.moved_orders().iter().copied());
+        merges.change(|known| {
+            known.ended_links = earlier.ended_links().to_vec();
             known.is_erased = true;
         });
     }

@@ -14,7 +14,7 @@ use crate::limits::{
 };
 use crate::profile::command::Counted;
 use crate::profile::state::codes::{CodeHold, PersonalCode};
-use crate::profile::state::merges::{Arrival, LoggedId};
+use crate::profile::state::merges::{Arrival, LoggedId, MovedOrder};
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::write_times::WriteTime;
@@ -53,6 +53,9 @@ const EXPERIMENT_BYTES_MAX: usize = EXPERIMENTS_PER_PROFILE
 const MERGE_BYTES_MAX: usize = MERGED_IDS_MAX * (size_of::<Arrival>() + size_of::<LoggedId>() + ID_BYTES)
     + INTERACTIONS_PER_PROFILE * size_of::<Reservation>()
     + ERASED_ORDERS_PER_PROFILE * size_of::<ErasedOrder>();
+
+// Moved orders take the place of erased ones.
+const _: () = assert!(size_of::<MovedOrder>() <= size_of::<ErasedOrder>());
 
 // The largest profile can be decoded. It is alone in its stored piece, so the margin is for its id, the framing
 // and the outcome of one last opt-out.

@@ -304,6 +304,7 @@ impl Merges {
             | MergeStep::Settle
             | MergeStep::Forget
             | MergeStep::Suppress { .. }
+            | MergeStep::Remember(_)
             | MergeStep::Unlink => {}
         }
     }
