@@ -1,8 +1,11 @@
 //! Records the impressions, clicks and events that pages report. Beacons and pixels never retry, so the node does.
 
+use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, CallKey, RespondRequest};
 use proffer_engine::catalog::outcomes::{CLICK, IMPRESSION};
@@ -10,7 +13,8 @@ use proffer_engine::keys::{Micros, OutcomeKey, Revision};
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::records::{Dimensions, OutcomeKind, Uncounted, ValueLimit};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::admission::sites::{Pending, Rate};
 use crate::context::app::App;
@@ -67,7 +71,8 @@ impl Visit {
         opened
     }
 
-    /// Records the outcomes in order. Returns when they are committed or the call's deadline passes; retries continue.
+    /// Records the outcomes in order. Returns when they are committed, a shard is unavailable or the call's deadline
+    /// passes; retries continue.
     ///
     /// Returns false if an outcome is not stored yet, and a retry by the page may help.
     pub(super) async fn record(&self, notices: Vec<Notice>) -> bool {
@@ -89,17 +94,23 @@ impl Visit {
         }
 
         let app = Arc::clone(&ctx.app);
+        let delayed = Arc::new(Notify::new());
         let Some(place) = app.fairness.admit_retries(ctx.tenant()) else {
-            return self.finish(Box::pin(deliver(&app, reports, ctx.deadline)).await);
+            return self.finish(Box::pin(deliver(&app, reports, ctx.deadline, &delayed)).await);
         };
 
         // The task also outlives a page that closes its connection.
+        let signal = Arc::clone(&delayed);
         let delivery = tokio::spawn(async move {
             let _place = place;
-            deliver(&app, reports, Instant::now() + OUTCOME_PATIENCE).await
+            deliver(&app, reports, Instant::now() + OUTCOME_PATIENCE, &signal).await
         });
-        let Ok(Ok(delivery)) = timeout_at(ctx.deadline, delivery).await else { return false };
-        self.finish(delivery)
+
+        // A redirect or a page's decision must not wait for as long as a cap has no units.
+        match timeout_at(ctx.deadline, select(delivery, pin!(delayed.notified()))).await {
+            Ok(Either::Left((Ok(delivery), _))) => self.finish(delivery),
+            _ => false,
+        }
     }
 
     /// Logs the outcomes that had no room, because a pixel cannot show an error. Returns true if no retry would help.
@@ -211,20 +222,25 @@ impl Visit {
     }
 }
 
-/// Sends each report to its shard, and retries until `until`.
-async fn deliver(app: &App, reports: Vec<Report>, until: Instant) -> Delivery {
+/// Sends each report to its shard, and retries until `until`. Signals `delayed` if a shard is unavailable for one.
+async fn deliver(app: &App, reports: Vec<Report>, until: Instant, delayed: &Notify) -> Delivery {
     let mut is_settled = true;
     let mut without_room = Vec::new();
-    for report in reports {
-        let result = loop {
-            match send(app, &report, until.min(Instant::now() + app.config.request_timeout)).await {
-                Err(error) if error.retryable() && Instant::now() + OUTCOME_RETRY_PAUSE < until => {
-                    sleep(OUTCOME_RETRY_PAUSE).await;
-                }
-                result => break result,
-            }
-        };
+    let mut queue: VecDeque<_> = reports.into_iter().map(|report| (report, None)).collect();
+    while let Some((report, retry_at)) = queue.pop_front() {
+        if let Some(retry_at) = retry_at {
+            sleep_until(retry_at).await;
+        }
+
+        let result = send(app, &report, until.min(Instant::now() + app.config.request_timeout)).await;
+        if matches!(result, Err(Error::Unavailable { .. })) {
+            delayed.notify_one();
+        }
+
+        let retry_at = Instant::now() + OUTCOME_RETRY_PAUSE;
         match result {
+            // The other reports go first, because they may be for offers that have units.
+            Err(error) if error.retryable() && retry_at < until => queue.push_back((report, Some(retry_at))),
             Ok(()) => app.site_meters.recorded.add(1),
             // The customer was erased since the decision, or the outcome type was deleted.
             Err(Error::NotFound(_)) => app.site_meters.ignored.add(1),

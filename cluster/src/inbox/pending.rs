@@ -51,6 +51,8 @@ pub(crate) struct Attempts {
     pub(crate) masked: Vec<OfferKey>,
     /// True if the call has already waited for budget from the ledger. A call waits only once.
     pub(crate) waited: bool,
+    /// The time until which the call's facts may wait for units of global caps; `None` until one has lacked a unit.
+    pub(crate) units_until: Option<Instant>,
 }
 
 /// The event that a call waits for.

@@ -248,6 +248,8 @@ pub struct Notice {
     pub messages: Vec<EscrowMessage>,
     /// The shard's reports that this notice acknowledges. The ledger has recorded them.
     pub booked: Vec<EscrowReport>,
+    /// The accounts of the messages that have a free unit in the pool or, by its last report, in another shard.
+    pub available: Vec<AccountId>,
 }
 
 /// A short read of one tenant's data.

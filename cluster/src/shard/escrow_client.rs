@@ -8,11 +8,9 @@ use std::time::Duration;
 
 use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall, UnitKind};
-use proffer_engine::keys::{CustomerId, TenantId};
-use proffer_engine::profile::command::{
-    CapTake, CountEvent, MergeStep, Respond, ShardCommand, ShardOp, Take, TakeAccount,
-};
-use proffer_engine::profile::ledger::facts::Order;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
+use proffer_engine::profile::command::{CountEvent, MergeStep, Respond, ShardCommand, ShardOp, Take, TakeAccount};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
@@ -32,8 +30,8 @@ pub struct EscrowClient {
     used: BTreeSet<AccountId>,
     /// The budget accounts in which reserved units may have become free.
     freed: BTreeSet<AccountId>,
-    /// The accounts to which a refund may have returned units since the last report. They are reported at once.
-    refunded: BTreeSet<AccountId>,
+    /// The accounts that are reported at once, for example because a refund has returned units.
+    urgent: BTreeSet<AccountId>,
     /// The changed accounts whose reports the ledger has not confirmed.
     unbooked: BTreeSet<AccountId>,
     /// The budget accounts in which a decision found no free unit.
@@ -43,6 +41,8 @@ pub struct EscrowClient {
     requested: BTreeSet<AccountId>,
     /// The budget accounts whose ledger pool was empty. They are not requested until a refill or the next report round.
     empty: BTreeSet<AccountId>,
+    /// The accounts with a free unit elsewhere, by the ledger's last notice. A fact waits for it even if the account is `empty`.
+    available: BTreeSet<AccountId>,
     /// For each soft cap's account, the shard's total count in its last report to the ledger.
     reported: BTreeMap<AccountId, u64>,
     /// The accounts whose free units must be returned, because other shards have run out or the limit was lowered.
@@ -61,11 +61,12 @@ impl EscrowClient {
             touched: BTreeSet::new(),
             used: BTreeSet::new(),
             freed: BTreeSet::new(),
-            refunded: BTreeSet::new(),
+            urgent: BTreeSet::new(),
             unbooked: BTreeSet::new(),
             wanted: BTreeSet::new(),
             requested: BTreeSet::new(),
             empty: BTreeSet::new(),
+            available: BTreeSet::new(),
             reported: BTreeMap::new(),
             recalled: BTreeMap::new(),
             had_units: BTreeMap::new(),
@@ -90,10 +91,7 @@ impl EscrowClient {
         match op {
             ShardOp::Take(take) => self.note_take(state, take),
             ShardOp::Respond(respond) => self.note_respond(state, respond),
-            ShardOp::Event(event) => {
-                self.note_held(state, &event.tenant, &event.customer);
-                self.note_refund(state, &event.tenant, &event.customer, event.order.as_deref(), &[]);
-            }
+            ShardOp::Event(event) => self.note_held(state, &event.tenant, &event.customer),
             ShardOp::Hold(hold) => {
                 self.note_held(state, &hold.tenant, &hold.customer);
                 self.used.extend(hold.units.iter().filter_map(|unit| global(&unit.account)));
@@ -140,14 +138,6 @@ impl EscrowClient {
                         self.touched.extend(order.accounts());
                     }
                 }
-
-                // An order that both profiles have counted returns a unit.
-                if let MergeStep::Receive(transfer) = &merge.step {
-                    for order in transfer.interactions.iter().flat_map(|history| history.orders.iter()) {
-                        let known = own.and_then(|history| history.orders.get(order.hash)).unwrap_or_default();
-                        self.note_returns(order.accounts().chain(known.accounts()));
-                    }
-                }
             }
             ShardOp::Fence(_)
             | ShardOp::Level(_)
@@ -170,7 +160,7 @@ impl EscrowClient {
 
         // The ledger awaits the past of a new period. Counting it also returns a grant that has just arrived.
         if held.map_or(message.edition.has_past, |held| held.must_recount(message)) {
-            self.note_returns([id].into_iter());
+            self.note_urgent([id].into_iter());
             self.wanted.extend(is_answered.then_some(id));
         }
     }
@@ -189,32 +179,13 @@ impl EscrowClient {
             let accounts = if take.count_on == CountEvent::Impression { &mut self.used } else { &mut self.touched };
             accounts.extend(global(&take.account));
         }
-        self.note_refund(state, &respond.tenant, &respond.customer, respond.order.as_deref(), &respond.counts);
     }
 
-    /// Marks the global accounts of an order with refunds, whose pools may be about to get units. A refund that has waited
-    /// for its order returns the units in `counts`.
-    fn note_refund(
-        &mut self,
-        state: &ShardState,
-        tenant: &TenantId,
-        customer: &CustomerId,
-        order: Option<&Order>,
-        counts: &[CapTake],
-    ) {
-        let Some(order) = order else { return };
-        let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-        let known = state.profile(&id).and_then(|profile| profile.interactions.as_ref()?.orders.get(order.hash));
-        let Some(known) = known.filter(|known| order.is_refund() || known.has_refunds()) else { return };
-
-        let taken = counts.iter().filter(|_| !order.is_refund()).filter_map(|take| global(&take.account));
-        self.note_returns(known.accounts().chain(taken));
-    }
-
-    fn note_returns(&mut self, accounts: impl Iterator<Item = AccountId>) {
+    /// Records that these accounts have news for which other shards may wait.
+    pub(crate) fn note_urgent(&mut self, accounts: impl Iterator<Item = AccountId>) {
         for account in accounts {
             self.touched.insert(account);
-            self.refunded.insert(account);
+            self.urgent.insert(account);
             self.empty.remove(&account);
         }
     }
@@ -229,6 +200,34 @@ impl EscrowClient {
         accounts.iter().any(|account| !self.empty.contains(account))
     }
 
+    /// Asks for the units that a command's facts are `lacking`. Returns false if the ledger has said that none is free.
+    pub(crate) fn expects_units(
+        &mut self,
+        lacking: &[(OfferKey, AccountId)],
+        reader: &impl StateReader,
+        catalog: &TenantCatalog,
+        now: Timestamp,
+    ) -> bool {
+        let mut is_expected = false;
+        for &(offer, id) in lacking {
+            // A stored plan may name a cap that has been removed since.
+            if catalog.caps(offer).iter().all(|cap| cap.cap != id.cap) {
+                continue;
+            }
+
+            match reader.account(id).filter(|account| account.span().contains(now)) {
+                // The ledger announces each new account until the shard has confirmed it.
+                None => is_expected = true,
+                Some(account) if account.left().is_some() => {}
+                Some(_) => {
+                    self.want(&[id]);
+                    is_expected |= self.may_have(&[id]) || self.available.contains(&id);
+                }
+            }
+        }
+        is_expected
+    }
+
     /// Returns true if the ledger has answered every request.
     pub(crate) fn is_idle(&self) -> bool {
         self.requested.is_empty()
@@ -237,12 +236,12 @@ impl EscrowClient {
     /// Returns the urgent reports for the ledger, which return units or request more.
     pub fn reports(&mut self, state: &ShardState) -> Vec<EscrowReport> {
         // After a change of period, the current account takes back the units of earlier ones.
-        let current = self.refunded.iter().filter_map(|id| state.current_account(id.tenant, id.cap, state.log_time()));
-        let current: Vec<_> = current.map(|(id, _)| id).filter(|id| !self.refunded.contains(id)).collect();
-        self.note_returns(current.into_iter());
+        let current = self.urgent.iter().filter_map(|id| state.current_account(id.tenant, id.cap, state.log_time()));
+        let current: Vec<_> = current.map(|(id, _)| id).filter(|id| !self.urgent.contains(id)).collect();
+        self.note_urgent(current.into_iter());
 
         let used = std::mem::take(&mut self.used);
-        let refunded = std::mem::take(&mut self.refunded);
+        let urgent = std::mem::take(&mut self.urgent);
         let mut touched = std::mem::take(&mut self.touched);
         touched.extend(&used);
 
@@ -261,7 +260,7 @@ impl EscrowClient {
             let has_turned = account.kind() != UnitKind::Plain
                 && self.had_units.insert(*id, report.free > 0) != Some(report.free > 0);
             let returns =
-                refunded.contains(id) || self.recalled.contains_key(id) || account.span().until <= state.log_time();
+                urgent.contains(id) || self.recalled.contains_key(id) || account.span().until <= state.log_time();
             if touched.contains(id) {
                 self.unbooked.insert(*id);
             }
@@ -297,6 +296,7 @@ impl EscrowClient {
 
         self.requested.clear();
         self.empty.clear();
+        self.available.clear();
         self.freed.extend(self.recalled.keys());
         self.touched.clear();
         self.unbooked.extend(&self.wanted);
@@ -359,6 +359,12 @@ impl EscrowClient {
                 self.empty.insert(id);
             }
 
+            if notice.available.contains(&id) {
+                self.available.insert(id);
+            } else {
+                self.available.remove(&id);
+            }
+
             // A recall is committed when it is first heard; from then on, when something has become free. Otherwise what a shard
             // may keep would be asked for and reported for ever.
             let known = self.note_recall(&message);
@@ -375,6 +381,12 @@ impl EscrowClient {
             };
             if news {
                 to_commit.push(message);
+            } else if message.recall != Recall::Nothing
+                && account.is_some_and(|account| account.free() == 0)
+                && notice.booked.iter().all(|report| report.account != id)
+            {
+                // The ledger may be waiting for units that have been used since the last report.
+                self.touched.insert(id);
             }
         }
         to_commit

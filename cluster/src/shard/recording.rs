@@ -1,17 +1,14 @@
 //! Outcomes and events: the command that records one.
 
-use std::time::Duration;
-
-use proffer_engine::budget::message::AccountId;
-use proffer_engine::catalog::outcomes::{IMPRESSION, REDEMPTION};
+use proffer_engine::catalog::outcomes::REDEMPTION;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{CapTake, CountEvent, Leader, ShardOp, TakeAccount};
-use proffer_engine::profile::ledger::facts::{Order, OrderFacts};
+use proffer_engine::profile::command::{Leader, ShardOp};
+use proffer_engine::profile::ledger::facts::Order;
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
@@ -19,14 +16,12 @@ use proffer_engine::profile::tallies::evidence_rules::Provenance;
 use proffer_engine::time::Timestamp;
 
 use crate::catalog::view::TenantView;
-use crate::inbox::pending::{Attempts, CallStage};
 use crate::inbox::shard_request::{CustomerEvent, RecordRequest};
 use crate::requests::{CallKey, RespondRequest};
 use crate::shard::leader::{ShardLeader, Step};
 use crate::shard::plan::guarded;
 use crate::shard::retry::{idempotency, stored_key};
 use crate::types::error::Error;
-use crate::types::limits::OUTCOME_WAIT_MS;
 
 /// Returns true if the customer, whose id has the keyed hash `digest`, was erased after `at`. `reader` may be ahead of `state`.
 pub(super) fn was_erased_after(
@@ -48,8 +43,6 @@ impl ShardLeader {
     pub(super) fn record(
         &mut self,
         RecordRequest { event, call, erasure_digest }: &RecordRequest,
-        attempts: &Attempts,
-        stage: &CallStage,
         leader: Leader,
     ) -> Result<Step, Error> {
         let in_force = self.context.views.load();
@@ -91,31 +84,7 @@ impl ShardLeader {
             self.panicked("recording an outcome or event");
         }
 
-        let (op, missed) = op?;
-        self.escrow_client.want(&missed);
-        // Without a unit, the outcome would be past a cap whose pool still has some.
-        // A grant can be gone before the call resumes, so the call asks again until its time is up.
-        let wait = Duration::from_millis(if attempts.waited { 0 } else { OUTCOME_WAIT_MS });
-        let until = if let CallStage::AwaitsUnits(until) = stage { *until } else { self.now.instant + wait };
-        if self.now.instant < until && self.escrow_client.may_have(&missed) {
-            self.report_changes();
-            return Ok(Step::Wait(CallStage::AwaitsUnits(until)));
-        }
-
-        // Nobody has said that the cap is used up. A page may not retry, so only its orders get the error.
-        let can_wait = match event {
-            CustomerEvent::Outcome(request) => {
-                request.opt_out.is_none() && (call.trust == Trust::Key || request.order.is_some())
-            }
-            CustomerEvent::Event(_) => true,
-        };
-        if can_wait && self.escrow_client.may_have(&missed) {
-            return Err(Error::unavailable(
-                "the offer's global cap cannot give out a unit now, so nothing was recorded; retry with the same \
-                 idempotency key, and check that every shard has a quorum if this persists",
-            ));
-        }
-        Ok(Step::Record(op, in_force.revision))
+        Ok(Step::Record(op?, in_force.revision))
     }
 
     /// Removes what predates the customer's erasure from a write that has times of its own. Moves past records to the
@@ -169,14 +138,14 @@ impl ShardLeader {
         was_erased_after((&self.state, &self.overlay.view(&self.state)), &id.tenant, digest, at, trust)
     }
 
-    /// Returns the operation that records an event and updates metrics, and the accounts of hard caps that lack units.
+    /// Returns the operation that records an event and updates metrics.
     fn plan_event(
         &mut self,
         event: &CustomerEvent,
         key: CallKey,
         provenance: Provenance,
         view: &TenantView,
-    ) -> Result<(ShardOp, Vec<AccountId>), Error> {
+    ) -> Result<ShardOp, Error> {
         let now = self.log_time();
         let may_be_replay = self.may_be_replay(provenance.trust, view);
         let (_, _, frame) = self.caches.of(view, now);
@@ -187,43 +156,18 @@ impl ShardLeader {
         let idempotency = idempotency(key, now.plus_ms(view.catalog.quotas().outcome_key_ms()));
 
         let escrow = reader.escrow(view.number);
-        let history = subject.profile.and_then(|profile| profile.interactions.as_ref());
-        let is_held =
-            |cap| history.is_some_and(|history| history.reservations.of(cap).iter().any(|held| now < held.expires_at));
-        let is_unproposed_view = provenance.trust == Trust::Key
-            && matches!(event, CustomerEvent::Outcome(view) if view.outcome == IMPRESSION && view.proposition.is_none());
-        let is_short =
-            |account, amount| reader.account(account).is_some_and(|held| held.left().is_none() && held.free() < amount);
-        let missing = |unit: &CapTake| {
-            let TakeAccount::Global { account, amount } = unit.account else { return None };
-            let is_needed = unit.count_on != CountEvent::Impression || is_unproposed_view;
-            (is_short(account, amount) && is_needed && !is_held(unit.cap)).then_some(account)
-        };
-        let missing_again = |(unit, ordered_at)| {
-            let TakeAccount::Global { account, amount } = unit else { return None };
-            let (current, held) = reader.current_account(account.tenant, account.cap, now)?;
-            (held.span().contains(ordered_at) && is_short(current, amount)).then_some(current)
-        };
-
-        // Returns the accounts that lack units for the conversions of the order's redemptions, or for a refunded order
-        // that a larger total lets stand again.
-        let complete = |order: Option<&mut Order>| -> Vec<AccountId> {
-            let Some(order) = order else { return Vec::new() };
-            order.is_excess = provenance.is_excess;
-            order.plan_candidates(&view.catalog, (&id, subject.profile), &escrow, &at);
-            let caps = order.candidates.iter().flat_map(|candidate| &candidate.caps);
-            let mut missed: Vec<AccountId> = caps.filter_map(missing).collect();
-
-            let known = history.filter(|_| !order.is_refund()).and_then(|history| history.orders.get(order.hash));
-            missed.extend(known.iter().flat_map(OrderFacts::idle_units).filter_map(missing_again));
-            missed
+        let complete = |order: Option<&mut Order>| {
+            if let Some(order) = order {
+                order.is_excess = provenance.is_excess;
+                order.plan_candidates(&view.catalog, (&id, subject.profile), &escrow, &at);
+            }
         };
 
         let request = match event {
             CustomerEvent::Event(request) => {
                 let mut event = measure_event(&view.catalog, subject.profile, request, idempotency, &at);
-                let missed = complete(event.order.as_deref_mut());
-                return Ok((ShardOp::Event(event), missed));
+                complete(event.order.as_deref_mut());
+                return Ok(ShardOp::Event(event));
             }
             CustomerEvent::Outcome(request) => request,
         };
@@ -266,11 +210,7 @@ impl ShardLeader {
         };
 
         let mut respond = plan_respond(&view.catalog, subject.profile, &escrow, planned, &at);
-        let mut missed = complete(respond.order.as_deref_mut());
-        if !respond.order.as_deref().is_some_and(Order::is_refund) {
-            missed.extend(respond.counts.iter().filter_map(missing));
-        }
-
-        Ok((measure_respond(&view.catalog, subject.profile, respond, &at), missed))
+        complete(respond.order.as_deref_mut());
+        Ok(measure_respond(&view.catalog, subject.profile, respond, &at))
     }
 }

@@ -128,7 +128,7 @@ pub const SURVEY_MS: u64 = 1_000;
 pub const RECOVERED_BY_BYTES_MAX: usize = 1_024;
 /// Default for the time that a decision waits for budget units from the ledger, in milliseconds.
 pub const ESCROW_WAIT_MS: u64 = 20;
-/// Maximum time that a reported outcome waits for a unit of a strict cap, in milliseconds. No page load waits for it.
+/// Maximum time that an outcome, an import or a merge waits for a unit of a global cap, in milliseconds.
 pub(crate) const OUTCOME_WAIT_MS: u64 = 500;
 /// Maximum time that a shard waits for the next grant of personal codes, or for a unit to hold or redeem, in milliseconds.
 pub(crate) const CODE_WAIT_MS: u64 = 250;

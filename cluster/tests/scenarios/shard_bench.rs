@@ -184,8 +184,12 @@ impl Bench {
     }
 
     pub(super) fn respond(&mut self, number: usize, offer: &str, key: u128) -> Caller {
+        self.record(self.impression(number, offer), keyed(key))
+    }
+
+    pub(super) fn impression(&self, number: usize, offer: &str) -> RespondRequest {
         let offer = self.offer(offer);
-        let request = RespondRequest {
+        RespondRequest {
             tenant: tenant(),
             customer: customer(number),
             proposition: None,
@@ -202,8 +206,11 @@ impl Bench {
             opt_out: None,
             withheld: false,
             order: None,
-        };
-        let record = RecordRequest { event: CustomerEvent::Outcome(request), call: keyed(key), erasure_digest: 0 };
+        }
+    }
+
+    pub(super) fn record(&mut self, request: RespondRequest, call: Call) -> Caller {
+        let record = RecordRequest { event: CustomerEvent::Outcome(request), call, erasure_digest: 0 };
         self.send(ShardRequest::Record(Arc::new(record)))
     }
 

@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use proffer_engine::budget::message::{Edition, EscrowMessage, UnitKind};
+use proffer_engine::catalog::outcomes::CLICK;
 use proffer_engine::catalog::{EntityKind, Op};
+use proffer_engine::keys::{OptOut, SiteRowKey};
 use proffer_engine::profile::apply::{Outcome, Refusal};
 use proffer_engine::profile::command::decision::EmptyReason;
+use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, advance};
@@ -15,7 +19,7 @@ use super::fixture::*;
 use super::shard_bench::*;
 use crate::inbox::shard_request::{Notice, ShardAnswer, ShardRequest};
 use crate::ports::propose::{Committed, Proposed};
-use crate::requests::{Call, CallKey, Degraded};
+use crate::requests::{Call, CallKey, Degraded, RespondRequest};
 use crate::shard::plan::PANICKING_SEED;
 use crate::types::error::Error;
 use crate::types::limits::{
@@ -468,6 +472,58 @@ async fn an_outcome_is_over_a_cap_only_if_the_ledger_has_no_unit() {
     notify(&mut bench, message);
     let answer = retry.result().unwrap().into_answer().unwrap();
     assert!(matches!(answer, ShardAnswer::Recorded(recorded) if recorded.over_cap && !recorded.duplicate));
+}
+
+/// Lets the wait for a unit end without an answer from the ledger.
+async fn outwait(bench: &mut Bench) {
+    bench.run_until_idle();
+    advance(Duration::from_millis(OUTCOME_WAIT_MS)).await;
+    bench.wake();
+    bench.run_until_idle();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outcome_waits_for_the_account_of_a_new_cap() {
+    let mut bench = Bench::new(vec![offer("new", 90, vec![global_cap(10)])]);
+    let early = bench.respond(1, "new", 1);
+    outwait(&mut bench).await;
+    assert!(matches!(early.result(), Err(Error::Unavailable { .. })));
+
+    let retry = bench.respond(1, "new", 1);
+    bench.run_until_idle();
+    let messages = vec![bench.grant_message(bench.offer("new"), 1)];
+    bench.send(ShardRequest::Notice(Notice { messages, ..Notice::default() }));
+    bench.run_until_idle();
+    assert!(matches!(retry.answer(), ShardAnswer::Recorded(recorded) if !recorded.over_cap && !recorded.duplicate));
+
+    // A duplicate needs no unit.
+    let duplicate = bench.respond(1, "new", 1);
+    bench.run_until_idle();
+    assert!(matches!(duplicate.answer(), ShardAnswer::Recorded(recorded) if recorded.duplicate));
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_the_ledger_an_outcome_stores_only_its_opt_out() {
+    for (trust, opt_out) in [(Trust::Token(SiteRowKey(0)), None), (Trust::Key, Some(OptOut::All))] {
+        let mut bench = Bench::new(vec![offer("scarce", 90, vec![global_cap(10)])]);
+        bench.grant(bench.offer("scarce"), 0);
+
+        let click = RespondRequest {
+            proposition: Some((DecisionId(7), 1)),
+            decided_at: Some(Timestamp(NOON)),
+            outcome: CLICK,
+            opt_out,
+            ..bench.impression(1, "scarce")
+        };
+        let call = bench.record(click, Call { trust, ..keyed(1) });
+        outwait(&mut bench).await;
+        assert!(matches!(call.result(), Err(Error::Unavailable { .. })), "{trust:?}");
+
+        let id = ProfileId { tenant: tenant(), customer: customer(1) };
+        let history = bench.leader.state().profile(&id).and_then(|profile| profile.interactions.clone());
+        let history = history.unwrap_or_default();
+        assert_eq!((history.opt_outs, history.outcomes.len()), (Vec::from_iter(opt_out), 0));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -226,6 +226,13 @@ impl Account {
         self.pool() < i128::from(self.unit.get())
     }
 
+    /// Returns true if a strict cap has a unit in its pool, or could recall one from the shards `besides` one.
+    pub fn has_free_unit(&self, besides: Option<ShardId>) -> bool {
+        let others = self.shards.iter().filter(|(shard, _)| Some(**shard) != besides);
+        let free: i128 = others.map(|(_, given)| i128::from(given.unused())).sum();
+        !self.soft && self.pool() + free >= i128::from(self.unit.get())
+    }
+
     /// Returns the totals that the ledger has exchanged with each shard.
     pub fn totals(&self) -> impl Iterator<Item = (ShardId, Totals)> + '_ {
         self.shards.iter().map(|(shard, given)| (*shard, given.totals()))
@@ -272,9 +279,10 @@ impl Account {
         }
     }
 
-    fn may_grant_after_past(&self, now: Timestamp) -> bool {
-        let is_running = self.edition.has_past && !self.soft && !self.ends_by(now);
-        is_running && (!self.is_used_up() || self.shards.values().any(|given| given.loose))
+    /// Returns true if a request that got no unit may still get one, because the ledger awaits a shard's count or has just got it.
+    fn may_grant_later(&self, now: Timestamp) -> bool {
+        let awaits_count = self.shards.values().any(|given| given.loose);
+        !self.soft && !self.ends_by(now) && (awaits_count || self.edition.has_past && !self.is_used_up())
     }
 
     fn ends_by(&self, now: Timestamp) -> bool {
@@ -325,6 +333,11 @@ impl Given {
 
     fn out(&self) -> i128 {
         i128::from(self.granted) + i128::from(self.minted_seen) - i128::from(self.returned_seen)
+    }
+
+    /// Returns the units that were free at the shard's last report, or that it had not received by then.
+    fn unused(&self) -> u64 {
+        self.last.map_or(self.granted, |last| last.free + (self.granted - last.granted_seen))
     }
 
     /// Returns true if the shard has confirmed the receipt of all its grants.
@@ -557,7 +570,7 @@ impl Ledger {
             quote: account.pacer().map(Pacer::quote),
             kind: account.kind_for(shard),
             is_sold_out: account.is_sold_out,
-            edition: Edition { may_grant: account.may_grant_after_past(now), ..account.edition },
+            edition: Edition { may_grant: account.may_grant_later(now), ..account.edition },
         })
     }
 
@@ -572,10 +585,7 @@ impl Ledger {
                 !given.is_drained()
                     && self.message(id, **shard, now).is_some_and(|message| message.recall != Recall::Nothing)
             })
-            .map(|(shard, given)| {
-                let unseen = given.last.map_or(given.granted, |last| last.free + (given.granted - last.granted_seen));
-                (unseen, *shard)
-            })
+            .map(|(shard, given)| (given.unused(), *shard))
             .filter(|(free, _)| *free > 0)
             .collect();
         holders.sort_dyn_by_key(|(free, shard)| (std::cmp::Reverse(*free), *shard));

@@ -47,7 +47,7 @@ pub struct Edition {
     pub has_past: bool,
     /// True until the cap is removed. A closed account must then pass its daily totals to a later one.
     pub continues: bool,
-    /// True if a request for units stays open: the ledger awaits the past, or that past has left units. Set only in messages.
+    /// True if a request for units stays open: the ledger awaits a shard's count, or a past has left units. Set only in messages.
     pub may_grant: bool,
 }
 

@@ -5,6 +5,7 @@ mod attribution;
 mod authoring;
 mod corrections;
 mod counting;
+mod escrow;
 mod explaining;
 mod history;
 mod importing;

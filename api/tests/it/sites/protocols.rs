@@ -189,3 +189,22 @@ async fn plain_text_with_markup_is_escaped_for_pages_that_insert_every_offer_as_
     let data = propositions(&shop, "1", json!([offer_scope(1)])).await[0]["items"][0]["data"].clone();
     assert_eq!([&data["format"], &data["content"]], ["text/html", "Bike for &lt;you&gt;"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_click_redirects_while_its_cap_has_no_account_and_counts_later() {
+    let cap = json!({"scope": "global", "limit": 1000, "per": "day", "countOn": "click", "enforcement": "strict"});
+    let shop = Shop::open(json!([cap]), json!({})).await;
+    sleep(Duration::from_secs(2)).await;
+    let ad = shop.ads("v", json!({"clickUrl": "https://www.shop.example/bike"})).await[0].take();
+    assert_eq!(ad_name(&ad), "Bike");
+
+    // The ledger has not opened the new day yet.
+    shop.node.clock.advance(Duration::from_hours(13));
+    let started = tokio::time::Instant::now();
+    assert_eq!(shop.get(ad["clickUrl"].as_str().unwrap()).await.status, StatusCode::FOUND);
+    assert!(started.elapsed() < Duration::from_secs(1));
+
+    sleep(Duration::from_secs(5)).await;
+    let row = shop.node.ok("GET", "/api/v1/reports", "").await["items"][0].take();
+    assert_eq!([&row["clicks"], &row["notCounted"]["overCap"]], [1, 0], "{row}");
+}

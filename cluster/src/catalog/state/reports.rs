@@ -75,6 +75,8 @@ impl MetaState {
         let was_used_up = is_used_up(self);
         let quote = |state: &Self| state.ledger.account(id).map(|of| (of.version(), of.pacer().map(Pacer::quote)));
         let was_quoted = quote(self);
+        let has_unit = |state: &Self| state.ledger.account(id).is_some_and(|of| of.has_free_unit(None));
+        let had_unit = has_unit(self);
 
         self.ledger.see(shard, *report, now)?;
         if quote(self) != was_quoted {
@@ -98,6 +100,12 @@ impl MetaState {
         }
         notices.extend(self.message(id, shard).map(|message| (shard, message)));
         self.feed(id, notices);
+
+        // Facts may be waiting for a unit that no shard has any longer.
+        if had_unit && !has_unit(self) {
+            let waiting = self.ledger.starving(id, now).filter(|other| *other != shard);
+            notices.extend(waiting.filter_map(|other| Some((other, self.message(id, other)?))));
+        }
 
         // Still somebody without: the others are asked.
         for holder in self.ledger.recall_plan(id, now) {

@@ -33,7 +33,10 @@ impl MetaLeader {
                     Some((of, reports)) if *of == shard => reports.iter().filter(is_answered).copied().collect(),
                     Some(_) | None => Vec::new(),
                 };
-                let notice = Notice { generation, messages: messages.to_vec(), booked };
+                let has_unit =
+                    |id: &_| self.state.ledger().account(*id).is_some_and(|of| of.has_free_unit(Some(shard)));
+                let available = messages.iter().map(|message| message.account).filter(has_unit).collect();
+                let notice = Notice { generation, messages: messages.to_vec(), booked, available };
                 inbox.submit_internal(ShardRequest::Notice(notice));
             }
         }

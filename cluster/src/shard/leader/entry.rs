@@ -4,6 +4,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::codec;
 use proffer_engine::keys::Revision;
 use proffer_engine::profile::apply::usage::Allowance;
@@ -36,9 +37,19 @@ pub(super) struct Proposal {
     sequence: Sequence,
     /// The command's expected outcome, from applying it to the overlay of uncommitted changes.
     expected: Outcome,
+    /// The accounts that the ledger must hear of as soon as the command has committed.
+    pub(super) urgent: Vec<AccountId>,
     bytes: usize,
     /// True if the command must be in the same entry as the next one.
     joined: bool,
+}
+
+/// The result of running a command on the overlay.
+enum Speculation {
+    /// The overlay has the command, unless it was refused. The list is for [`Proposal::urgent`].
+    Ran((Sequence, Outcome), Vec<AccountId>),
+    /// The command would mark a fact as over a global cap that may have room, so the overlay does not have it.
+    LacksUnits,
 }
 
 /// The state of the proposed entry's writes.
@@ -88,8 +99,11 @@ impl ShardLeader {
 
         match ran {
             Err(error) => self.answer(pending, Err(error)),
-            Ok((_, Outcome::Refused(refusal))) => self.reconsider(rewind(pending, &command), refusal),
-            Ok((sequence, expected)) => {
+            Ok(Speculation::LacksUnits) => self.await_grant(rewind(pending, &command), &command.op, leader),
+            Ok(Speculation::Ran((_, Outcome::Refused(refusal)), _)) => {
+                self.reconsider(rewind(pending, &command), refusal)
+            }
+            Ok(Speculation::Ran((sequence, expected), urgent)) => {
                 self.overlay_time += started.elapsed();
                 if let Some(last) = self.queued.back_mut() {
                     last.joined = joins;
@@ -98,7 +112,7 @@ impl ShardLeader {
                 let pending = Some(pending);
                 let bytes = codec::encoded_len(&*command) + ENTRY_OVERHEAD_BYTES;
                 self.queued_bytes += bytes;
-                self.queued.push_back(Proposal { command, pending, sequence, expected, bytes, joined: false });
+                self.queued.push_back(Proposal { command, pending, sequence, expected, urgent, bytes, joined: false });
             }
         }
     }
@@ -136,11 +150,7 @@ impl ShardLeader {
     }
 
     /// Applies a command to the overlay of uncommitted changes. A command that panics never enters the log.
-    fn apply_speculatively(
-        &mut self,
-        command: &mut ShardCommand,
-        leader: Leader,
-    ) -> Result<(Sequence, Outcome), Error> {
+    fn apply_speculatively(&mut self, command: &mut ShardCommand, leader: Leader) -> Result<Speculation, Error> {
         let position = Position { leader, index: self.applied.index };
         let in_force = self.context.views.load();
         let view = command.op.growth().and_then(|(tenant, _)| in_force.tenants.get(tenant));
@@ -150,9 +160,19 @@ impl ShardLeader {
             command.caller.report_bytes = Some(view.catalog.quotas().report_bytes);
         }
 
-        let ran = catch_unwind(AssertUnwindSafe(|| match allowance {
-            Some(allowance) => self.overlay.apply_within(&self.state, position, command, allowance),
-            None => self.overlay.apply(&self.state, position, command),
+        let ran = catch_unwind(AssertUnwindSafe(|| {
+            let Some((view, allowance)) = view.zip(allowance) else {
+                return Speculation::Ran(self.overlay.apply(&self.state, position, command), Vec::new());
+            };
+
+            let trial = self.overlay.try_within(&self.state, position, command, allowance);
+            let reader = self.overlay.view(&self.state);
+            if self.escrow_client.expects_units(trial.lacking(), &reader, &view.catalog, command.now) {
+                return Speculation::LacksUnits;
+            }
+
+            let urgent = trial.urgent().to_vec();
+            Speculation::Ran(self.overlay.accept(&self.state, trial), urgent)
         }));
         ran.map_err(|_| {
             tracing::error!(

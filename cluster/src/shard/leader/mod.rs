@@ -254,7 +254,7 @@ impl ShardLeader {
         let step = match &mut pending.request {
             ShardRequest::Decide(decide) if decide.call.dry_run => self.copy_inputs(&decide.request, seed),
             ShardRequest::Decide(decide) => self.decide(decide, &pending.attempts, stage, seed, leader),
-            ShardRequest::Record(record) => self.record(record, &pending.attempts, &stage, leader),
+            ShardRequest::Record(record) => self.record(record, leader),
             ShardRequest::Code(code) => self.judge_code(code, stage),
             ShardRequest::Profile { tenant, customer } => self.read_profile(tenant, customer),
             ShardRequest::Write { ops, .. } => return self.write(std::mem::take(ops), pending, leader),
@@ -337,6 +337,7 @@ impl ShardLeader {
             if !news.is_empty() {
                 self.propose_own(ShardOp::Escrow { generation: self.state.generation(), messages: news }, leader);
             }
+            self.report_changes();
             self.resume_if_idle();
         }
         ShardAnswer::Noted.into()
@@ -364,13 +365,14 @@ impl ShardLeader {
         if self.state.tenants().len() > tenants {
             self.review_evidence_soon();
         }
-        if commands.iter().any(is_handover) {
-            // Reserved units may have come or gone.
+        if commands.iter().any(is_handover) || !is_ours && self.leads() {
+            // Reserved units may have come or gone, or an earlier attempt may have refunded units.
             self.escrow_client.report_all(&self.state);
         }
 
         if is_ours {
             self.in_flight_stage = EntryStage::Applied;
+            self.escrow_client.note_urgent(self.in_flight.iter().flat_map(|proposal| &proposal.urgent).copied());
         } else {
             // The overlay was built on the state before this entry.
             self.start_over();

@@ -1,5 +1,7 @@
 //! The calls that wait: for units, for a newer catalog, for a commit or for a leader.
 
+use proffer_engine::profile::command::patch::ProfilePatch;
+use proffer_engine::profile::command::{Leader, ShardOp};
 use proffer_engine::profile::store::overlay::Sequence;
 use tokio::time::{Duration, Instant};
 
@@ -7,7 +9,7 @@ use super::{Effect, ShardLeader};
 use crate::inbox::pending::{CallStage, Pending, Served};
 use crate::inbox::shard::not_led;
 use crate::types::error::Error;
-use crate::types::limits::{BEHIND_MS, OWN_RETRY_MS, WAITERS_SWEEP_MS};
+use crate::types::limits::{BEHIND_MS, OUTCOME_WAIT_MS, OWN_RETRY_MS, WAITERS_SWEEP_MS};
 use crate::types::metrics::Stage;
 
 impl ShardLeader {
@@ -37,6 +39,36 @@ impl ShardLeader {
         }
         pending.stage = stage;
         self.waiting.push(pending);
+    }
+
+    /// Lets a call wait whose operation lacks a unit of a global cap, or fails the call once its time is up.
+    /// A grant can be gone before the call resumes, so the call may wait several times.
+    pub(super) fn await_grant(&mut self, mut pending: Box<Pending>, op: &ShardOp, leader: Leader) {
+        self.report_changes();
+        if pending.attempts.units_until.is_none() {
+            self.store_opt_out(op, leader);
+        }
+
+        let until =
+            *pending.attempts.units_until.get_or_insert(self.now.instant + Duration::from_millis(OUTCOME_WAIT_MS));
+        if self.now.instant < until {
+            return self.wait(pending, CallStage::AwaitsUnits(until));
+        }
+
+        let reason = "an offer's global cap cannot give out a unit now, so nothing was counted; retry the same request, \
+                      and check that every shard has a quorum if this persists";
+        self.answer(pending, Err(Error::unavailable(reason)));
+    }
+
+    /// Proposes the opt-out of an outcome by itself, because it must not wait for a unit.
+    fn store_opt_out(&mut self, op: &ShardOp, leader: Leader) {
+        let ShardOp::Respond(respond) = op else { return };
+        let Some(opt_out) = respond.opt_out else { return };
+
+        let mut patch = Box::<ProfilePatch>::default();
+        patch.opt_outs.add.push(opt_out);
+        let op = ShardOp::PatchProfile { tenant: respond.tenant.clone(), customer: respond.customer.clone(), patch };
+        self.propose_own(op, leader);
     }
 
     /// Resumes the waiting calls whose stage satisfies `is_over`.

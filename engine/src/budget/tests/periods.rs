@@ -128,3 +128,16 @@ fn a_recovered_shard_counts_its_past_and_its_whole_grant() {
     assert_eq!(cluster.held(0, TODAY).spent(), 3 + 10);
     assert_eq!(cluster.held(0, TODAY).span(), Span::ALWAYS);
 }
+
+#[test]
+fn a_request_stays_open_until_each_shard_knows_that_a_soft_cap_is_strict() {
+    let mut cluster = Cluster { ledger: Ledger::default(), shards: vec![ShardState::new(); 2], now: Timestamp(0) };
+    cluster.ledger.open(TODAY, Terms { soft: true, ..LIFETIME }, 2).unwrap();
+    cluster.ledger.set_terms(TODAY, LIFETIME, 2).unwrap();
+
+    for shard in [0, 1] {
+        assert!(cluster.ledger.message(TODAY, ShardId(0), cluster.now).unwrap().edition.may_grant);
+        cluster.exchange(shard, TODAY);
+    }
+    assert!(!cluster.ledger.message(TODAY, ShardId(0), cluster.now).unwrap().edition.may_grant);
+}

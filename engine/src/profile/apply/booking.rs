@@ -104,6 +104,7 @@ impl<L: StateReader> Draft<'_, L> {
                 let cost = self.take_idle_unit(history, unit);
                 unit.state = if cost.is_some() { UnitState::Taken } else { UnitState::Refused };
                 taken.extend(cost.map(|cost| (*unit, cost)));
+                self.note_demand(unit.offer, unit.account, cost.is_some());
             }
             number <= needs.kept_units
         });

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::{AccountId, EscrowMessage};
-use crate::keys::{Micros, Revision, TenantId};
+use crate::keys::{Micros, OfferKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::FACT_BYTES_MAX;
 use crate::profile::apply::{Refusal, Responded};
@@ -46,6 +46,10 @@ pub(crate) struct Writes {
     pub(crate) lapsed_through: Option<Timestamp>,
     pub(crate) accounts: BTreeMap<AccountId, EscrowAccount>,
     pub(crate) forgotten: Vec<AccountId>,
+    /// The accounts that had no unit for a fact of an offer. The leader may ask the ledger before it proposes the command.
+    pub(crate) lacking: Vec<(OfferKey, AccountId)>,
+    /// The accounts that got spent units back, or whose last free unit a fact took. The ledger must hear of them at once.
+    pub(crate) urgent: Vec<AccountId>,
     pub(crate) keys: Vec<(TenantId, KeyKind, KeyEntry)>,
     pub(crate) names: Option<(TenantId, Vec<Arc<str>>)>,
     pub(crate) tallies: Vec<(TenantId, TallyUpdate)>,
@@ -226,7 +230,20 @@ impl<'a, L: StateReader> Draft<'a, L> {
     /// Takes back an amount that was spent from `id`. Returns the part that a running period has got back.
     pub(super) fn refund_units(&mut self, id: AccountId, amount: u64, spent_at: Timestamp) -> u64 {
         let now = self.now();
-        self.account(self.account_counting(id, spent_at)).map_or(0, |held| held.refund(amount, spent_at, now))
+        let id = self.account_counting(id, spent_at);
+        self.writes.urgent.push(id);
+        self.account(id).map_or(0, |held| held.refund(amount, spent_at, now))
+    }
+
+    /// Notes for the leader that a fact of `offer` has asked for an unreserved unit, and whether it `is_taken`.
+    pub(super) fn note_demand(&mut self, offer: OfferKey, unit: TakeAccount, is_taken: bool) {
+        let TakeAccount::Global { account, .. } = unit else { return };
+        let id = self.account_counting(account, self.now());
+        if !is_taken {
+            self.writes.lacking.push((offer, id));
+        } else if self.writes.accounts.get(&id).is_some_and(|held| held.left().is_none() && held.free() < held.unit()) {
+            self.writes.urgent.push(id);
+        }
     }
 
     /// Returns a reserved unit to its global account. A unit of a profile cap is freed by removing its reservation.

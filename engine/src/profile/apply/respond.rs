@@ -343,6 +343,7 @@ impl<L: StateReader> Draft<'_, L> {
 
             let is_used = self.use_unit(profile, unit);
             charge.is_over_cap |= !is_used;
+            self.note_demand(offer, unit.account, is_used);
 
             // The command does not say whether a profile cap is strict, as caps on impressions are by default.
             let may_exceed = event != CountEvent::Impression || matches!(unit.account, TakeAccount::Global { .. });

@@ -2,7 +2,6 @@
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::budget::message::AccountId;
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::outcomes::{CONVERSION, IMPRESSION, REDEMPTION};
 use crate::catalog::tenant::TenantCatalog;
@@ -269,7 +268,7 @@ pub fn take_account(escrow: &dyn EscrowView, cap: &CapDefinition, at: &Instant) 
             TakeAccount::Profile { limit: cap.limit, window: cap_window(cap.per, cap.window, &at.frame) }
         }
         CapScope::Global => {
-            let account = escrow.free(cap.cap, at.now).map_or(AccountId::nowhere(cap.cap), |free| free.account);
+            let account = escrow.free(cap.cap, at.now).map_or_else(|| escrow.placeholder(cap.cap), |free| free.account);
             TakeAccount::Global { account, amount: cap.cost }
         }
     }
@@ -345,6 +344,7 @@ impl Order {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::budget::message::AccountId;
     use crate::calendar::Calendar;
     use crate::catalog::Catalog;
     use crate::catalog::periods::{period_of, terms_of};

@@ -424,11 +424,6 @@ impl OrderFacts {
         self.facts.iter().any(|fact| fact.claim.is_some_and(|claim| claim.outcome == REDEMPTION))
     }
 
-    /// Returns true if a refund was reported, whether or not it counts.
-    pub fn has_refunds(&self) -> bool {
-        self.facts.iter().any(|fact| fact.message.refund.is_some())
-    }
-
     /// Returns the redemptions that count, if these are the facts of a code.
     pub(super) fn redemptions(&self) -> impl Iterator<Item = &Fact> {
         let source = self.reports().map(|report| report.source).max();
@@ -452,11 +447,6 @@ impl OrderFacts {
             TakeAccount::Global { account, .. } => Some(account),
             TakeAccount::Profile { .. } => None,
         })
-    }
-
-    /// Returns the units that the order has given back, each with its time. It takes them again if it stands again.
-    pub fn idle_units(&self) -> impl Iterator<Item = (TakeAccount, Timestamp)> {
-        self.units.iter().filter(|unit| unit.state == UnitState::Idle).map(|unit| (unit.account, unit.at))
     }
 
     /// Adds a candidate, in place of an earlier plan for it.

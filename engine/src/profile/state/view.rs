@@ -15,6 +15,11 @@ pub trait EscrowView {
     /// has no account for the cap; a strict cap then allows nothing.
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free>;
 
+    /// Returns the id that stands for the cap's account until the shard has one.
+    fn placeholder(&self, cap: CapKey) -> AccountId {
+        AccountId::nowhere(cap)
+    }
+
     /// Returns a hash of the accounts, their periods and worths, and which of them have a free unit. A decision may
     /// reuse earlier lookups while the hash stays the same. `None` disables reuse.
     fn stamp(&self) -> Option<u64> {

@@ -108,6 +108,11 @@ impl<L: StateReader + ?Sized> EscrowView for TenantEscrow<'_, L> {
         self.reader.escrow_stamp()
     }
 
+    /// It names the tenant, so that a stored plan finds the account later.
+    fn placeholder(&self, cap: CapKey) -> AccountId {
+        AccountId { tenant: self.tenant, ..AccountId::nowhere(cap) }
+    }
+
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
         let (account, held) = self.reader.current_account(self.tenant, cap, now)?;
         let until = held.span().until;

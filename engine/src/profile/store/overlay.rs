@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
-use crate::keys::{CapKey, Revision, TenantId};
+use crate::keys::{CapKey, OfferKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::FACT_BYTES_MAX;
 use crate::model::settings::quotas::ShardTable;
@@ -73,6 +73,22 @@ struct Touched<T> {
 /// The writes and the outcome of a command, or its refusal.
 type Prepared = Result<(Writes, Outcome), Refusal>;
 
+/// A command that has run, and that the overlay does not have yet.
+#[derive(Debug)]
+pub struct Trial(Prepared);
+
+impl Trial {
+    /// Returns the accounts that had no unit for one of the command's facts, each with its offer.
+    pub fn lacking(&self) -> &[(OfferKey, AccountId)] {
+        self.0.as_ref().map_or(&[], |(writes, _)| &writes.lacking)
+    }
+
+    /// Returns the accounts that the ledger must hear of as soon as the command has committed.
+    pub fn urgent(&self) -> &[AccountId] {
+        self.0.as_ref().map_or(&[], |(writes, _)| &writes.urgent)
+    }
+}
+
 impl Overlay {
     /// Returns an overlay without pending commands.
     pub fn new() -> Self {
@@ -87,16 +103,16 @@ impl Overlay {
         self.push(base, prepared)
     }
 
-    /// Like [`Overlay::apply`], but also refuses a command that needs more room than `allowance` gives. Fills in the
+    /// Runs `command` after all pending commands, and refuses it if it needs more room than `allowance` gives. Fills in the
     /// command's [`Caller`](crate::profile::command::trust::Caller), so that replicas record the same visit and evict
     /// the same visitors.
-    pub fn apply_within(
-        &mut self,
+    pub fn try_within(
+        &self,
         base: &ShardState,
         position: Position,
         command: &mut ShardCommand,
         allowance: Allowance<'_>,
-    ) -> (Sequence, Outcome) {
+    ) -> Trial {
         command.caller.idle_seconds = allowance.quotas.visitor_idle_seconds;
         command.caller.fact_bytes = Some(allowance.quotas.fact_bytes).filter(|bytes| *bytes != FACT_BYTES_MAX);
         let view = self.view(base);
@@ -110,7 +126,12 @@ impl Overlay {
             }
             Ok((draft.finish(), outcome))
         });
-        self.push(base, checked)
+        Trial(checked)
+    }
+
+    /// Like [`Overlay::apply`], for the command that was tried last.
+    pub fn accept(&mut self, base: &ShardState, trial: Trial) -> (Sequence, Outcome) {
+        self.push(base, trial.0)
     }
 
     /// Stores the writes of a prepared command under the next sequence number, unless the command was refused.

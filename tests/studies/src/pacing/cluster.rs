@@ -103,7 +103,7 @@ impl Cluster {
         notices.into_iter().for_each(|(shard, message)| by_shard.entry(shard).or_default().push(message));
         for (shard, messages) in by_shard {
             let booked = booked.filter(|(of, _)| *of == shard).map_or(Vec::new(), |(_, reports)| reports.to_vec());
-            self.send(Message::Notice(shard, Notice { generation: 0, messages, booked }));
+            self.send(Message::Notice(shard, Notice { messages, booked, ..Notice::default() }));
         }
     }
 

@@ -196,7 +196,12 @@ pub(crate) fn messages() -> Vec<Message> {
         write(TrafficClass::Internal),
         write(TrafficClass::Interactive(tenant(), Default::default())),
         write(TrafficClass::Bulk(tenant())),
-        shard(ShardRequest::Notice(Notice { generation: 1, messages: vec![escrow], booked: vec![report()] })),
+        shard(ShardRequest::Notice(Notice {
+            generation: 1,
+            available: vec![escrow.account],
+            messages: vec![escrow],
+            booked: vec![report()],
+        })),
         lookup(Lookup::Held(vec![ACCOUNT], Slots::all())),
         lookup(Lookup::Transfer { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
