@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::http::Request;
 use serde_json::{Value, json};
 
 use super::orders::{complete_order, export};
@@ -503,4 +504,45 @@ async fn a_large_profile_moves_once_and_still_gets_decisions() {
     }
     changes(&new, second.last().unwrap()).await;
     assert_eq!(state(&new).await, state(&old).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn receipts_of_a_move_cost_no_decision_of_a_page() {
+    for caps in [json!([]), json!([{"scope": "profile", "limit": 1000}])] {
+        let old = Shop::open().await;
+        let new = Shop::open().await;
+        for shop in [&old, &new] {
+            shop.set_quotas(json!({"factBytes": 12_000})).await;
+            shop.put("settings", json!({"outcomeWindowDays": 1})).await;
+            shop.put("offers/a", json!({"caps": caps})).await;
+            shop.activity().await;
+
+            let slots = json!([{"activityId": "Start"}]);
+            let site = json!({"name": "Web", "kind": "proffer", "siteKey": "web", "slots": slots,
+                "allowedOrigins": ["https://shop.example"]});
+            shop.post("sites", site).await;
+        }
+
+        for day in 2..6 {
+            for _ in 0..18 {
+                old.node.clock.advance(Duration::from_secs(1));
+                old.report("respond", json!({"customerId": "ann", "offerId": "A", "outcome": "impression"})).await;
+            }
+            old.travel_to(&format!("2026-06-{day:02}T13:00:00Z"));
+        }
+        let lines = export_at("2026-06-10T00:00:00Z", [&old, &new]).await;
+        new.import(json!({"history": lines})).await;
+
+        for (shop, name) in [(&old, "old"), (&new, "new")] {
+            let token = shop.post("sites/Web/customer-tokens", json!({"customerId": "ann"})).await["token"].take();
+            let body = json!({"slots": ["home"], "customer": token});
+            let request = Request::post("/web/v1/web/decide").header("Origin", "https://shop.example");
+            let answer = shop.node.send(request.body(body.to_string().into()).unwrap()).await.json();
+            assert_eq!(answer["slots"]["home"][0]["content"], "A", "{name}, {caps}: {answer}");
+        }
+
+        // A repeat of the file still counts nothing.
+        new.import(json!({"history": lines})).await;
+        assert_eq!(new.get("profiles/ann/export").await["exposures"].as_array().unwrap().len(), 72);
+    }
 }

@@ -98,7 +98,7 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Refuses a command that has grown its profile's facts beyond the caller's limit. Opt-outs always pass.
-    pub(super) fn check_room_for_facts(&self, op: &ShardOp) -> Result<(), Refusal> {
+    pub(super) fn check_room_for_facts(&mut self, op: &ShardOp) -> Result<(), Refusal> {
         let Some((id, profile)) = self.writes.profiles.first() else { return Ok(()) };
 
         let half = Write::Report.limit(self.fact_bytes, self.trust, profile) / 2;
@@ -114,13 +114,19 @@ impl<L: StateReader> Draft<'_, L> {
 
         let needs_room = grows(Profile::fact_weight) || matches!(op, ShardOp::Hold(_));
         let write = Write::of(op, stored);
-        let is_too_large = needs_room && !self.has_room(profile, write);
+        let is_crowded = needs_room && !matches!(op, ShardOp::Past(_)) && !self.has_room(profile, Write::Decision);
         let has_too_many_orders = grows(Profile::order_count) && profile.order_count() >= write.orders_max(self.trust);
 
         // The groups of a lifetime metric never age, so events alone must not stop the customer's decisions.
         let is_plain_event = matches!(op, ShardOp::Event(event) if event.order.is_none());
         let has_too_many_events = is_plain_event && grows(Profile::event_weight) && profile.event_weight() > half;
 
+        if is_crowded {
+            let now = self.now();
+            self.writes.profiles[0].1.forget_exports(now);
+        }
+
+        let is_too_large = needs_room && !self.has_room(&self.writes.profiles[0].1, write);
         if is_too_large || has_too_many_orders || has_too_many_events {
             return Err(priority.refusal(Refusal::ProfileFull));
         }

@@ -372,6 +372,16 @@ impl Effects {
 }
 
 impl Profile {
+    /// Drops the receipts of all exports, which took no room at the exporter. O(1) for a profile that has not moved.
+    pub(super) fn forget_exports(&mut self, now: Timestamp) {
+        let Some(history) = &mut self.interactions else { return };
+        let exports = Vec::from_iter(history.past_records.readings().exports());
+        if !exports.is_empty() {
+            exports.into_iter().for_each(|export| history.forget_receipts(export, now));
+            self.tidy();
+        }
+    }
+
     fn receipts_mut(&mut self) -> &mut Receipts {
         &mut self.interactions.get_or_insert_default().past_records
     }
@@ -421,6 +431,15 @@ impl InteractionHistory {
     /// Drops the receipts of one reading. Their counts stay. O(receipts).
     fn forget_receipts(&mut self, export: Export, now: Timestamp) {
         let is_meant = |effects: &mut Effects| effects.export.is_some_and(|own| own.is_same_reading(export));
+        if !self
+            .past_records
+            .iter()
+            .filter_map(|(_, receipt)| receipt.effects)
+            .any(|mut effects| is_meant(&mut effects))
+        {
+            return;
+        }
+
         let mut latest = None;
         self.past_records.retain(|_, receipt| {
             let Some(Effects { at, feeds, .. }) = receipt.effects.take_if(is_meant) else { return true };

@@ -299,9 +299,13 @@ impl Allowance<'_> {
         let is_full =
             |profile: &Profile| profile.fact_weight() > Write::Decision.limit(self.quotas.fact_bytes, trust, profile);
 
-        // The stored profile may still have facts that have expired since its last command.
-        if profile.is_some_and(is_full) && is_full(&Draft::new(&reader, now).open_profile(id)) {
-            return Err(Refusal::ProfileFull);
+        // The next write drops the facts that have expired, and the receipts of exports.
+        if profile.is_some_and(is_full) {
+            let mut current = Draft::new(&reader, now).open_profile(id);
+            current.forget_exports(now);
+            if is_full(&current) {
+                return Err(Refusal::ProfileFull);
+            }
         }
 
         let is_visitor = || profile.map_or(id.customer.is_visitor() || trust.is_anonymous(), |of| of.visitor.is_some());

@@ -132,6 +132,11 @@ impl Readings {
         if has_earlier { Progress::Replacement } else { Progress::Line }
     }
 
+    /// Returns one export of each reading.
+    pub(crate) fn exports(&self) -> impl Iterator<Item = Export> {
+        self.0.iter().map(|known| Export { source: known.source, kind: 0, at: known.at })
+    }
+
     /// Returns true if this line of this reading has arrived before.
     pub(crate) fn have_line(&self, export: Export, position: &ExportPosition) -> bool {
         self.0.iter().any(|known| known.is_of(export) && known.has(&position.own_line()))
