@@ -158,14 +158,7 @@ mod tests {
             value: Micros(*value),
         };
         let reactions = reactions.iter().map(of).collect();
-        let opened = |offer, first| Opened {
-            offer: OfferKey(offer),
-            days: 1,
-            first,
-            awaited: false,
-            converted_by: PackedOrigin::UNKNOWN,
-            at: Timestamp(5),
-        };
+        let opened = |offer, first| Opened { offer: OfferKey(offer), days: 1, first, at: Timestamp(5) };
         let windows = vec![opened(1, true), opened(2, true), opened(4, false)];
         Participation {
             experiment: ExperimentId::of("e"),
@@ -178,6 +171,7 @@ mod tests {
             currencies: Default::default(),
             windows,
             reactions,
+            conversions: Box::default(),
         }
     }
 

@@ -470,7 +470,8 @@ mod tests {
                 let place = StratumKey { model: named.then_some(ModelKey(7)), offer: OfferKey(offer), stratum };
                 let phase = Phase(5_000 - 1_000 * shard as u16);
                 let (source, day, origin) = Default::default();
-                (shard, Contribution { place, control, phase, source, day, converted, origin, former_origin: None })
+                let origins = converted.then_some(origin).into_iter().collect();
+                (shard, Contribution { place, control, phase, source, day, origins, former: Box::default() })
             },
         );
         prop::collection::vec(one, 0..60)
@@ -481,10 +482,10 @@ mod tests {
         let mut counted = vec![Evidence::default(); shards];
         for (shard, seen) in seen {
             // Whoever comes to the outcome had joined.
-            let joined = Contribution { converted: false, ..*seen };
+            let joined = Contribution { origins: Box::default(), ..seen.clone() };
             for _ in 0..times {
                 counted[shard % shards].try_out(&joined);
-                if seen.converted {
+                if seen.is_conversion() {
                     counted[shard % shards].try_out(seen);
                 }
             }

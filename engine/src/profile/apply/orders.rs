@@ -1,6 +1,7 @@
 //! Adds the orders and refunds of outcomes, events, imports and merges to a profile's facts (docs/adr/0079).
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
 use crate::catalog::outcomes::{CONVERSION, REDEMPTION};
 use crate::keys::{CapKey, Micros};
@@ -20,6 +21,7 @@ use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted}
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::tallies::evidence_rules::Provenance;
+use crate::profile::tallies::experiments::{Conversion, EVERY_OFFER};
 use crate::time::{Day, Timestamp};
 
 /// The cap units that a fact comes with, and the money that they have cost.
@@ -163,9 +165,10 @@ impl<L: StateReader> Draft<'_, L> {
             after.experiments = history.experiments.open_at(at, Provenance { trust: self.trust, is_excess });
         }
 
-        let offer = report.claim.map(|claim| claim.shown.offer);
+        let offer = report.claim.map_or(EVERY_OFFER, |claim| claim.shown.offer);
         let outcome = report.claim.map_or(CONVERSION, |claim| claim.outcome);
-        let converted = history.experiments.convert(&after.experiments, offer, outcome, self.origin(), at);
+        let conversion = Conversion { offer, order: NonZeroU64::new(after.hash), origin: after.origin };
+        let converted = history.experiments.convert(&after.experiments, conversion, outcome, at);
         self.tally(&id.tenant, converted.into_iter().map(TallyUpdate::Contribution));
     }
 

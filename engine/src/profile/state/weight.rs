@@ -84,7 +84,7 @@ impl Profile {
         size_of::<Profile>() + self.value_weight() + self.fact_weight() + interactions + visitor
     }
 
-    /// Returns the bytes that count against the quota `factBytes`. O(groups of metrics).
+    /// Returns the bytes that count against the quota `factBytes`. O(groups of metrics + experiments).
     pub fn fact_weight(&self) -> usize {
         size_of_val(&*self.exposures) + self.interactions.as_ref().map_or(0, |history| history.fact_weight())
     }
@@ -109,6 +109,7 @@ impl InteractionHistory {
             + self.orders.weight()
             + self.events.weight()
             + self.metrics.weight()
+            + self.experiments.conversion_weight()
     }
 
     fn other_weight(&self) -> usize {
@@ -170,6 +171,7 @@ mod tests {
     use crate::profile::state::keyed::Keyed;
     use crate::profile::state::metrics::{Series, Tally};
     use crate::profile::state::{Exposure, OutcomeRecord, Visitor};
+    use crate::profile::tallies::experiments::Conversion;
 
     /// Weights decide what `apply` refuses and where a stored piece ends, so replicas of two releases must agree on them.
     /// If a size changes, keep its old number in the weights until the feature level rises (docs/adr/0073).
@@ -182,7 +184,7 @@ mod tests {
             Value, (Symbol, Value), (SchemaKey, Named), Keyed, FirstAnswer, Profile, Visitor, InteractionHistory, Exposure,
             Counted, OutcomeRecord, CapUse, Reservation, PolicyHold, OptOut, PageOffer, Packed, Ghost, PropositionFact,
             OutcomeFact, Implied, Lapsed, BucketingId, PersonalCode, WriteTime, Series, Tally, Participation, Side, Reaction, Opened, Arrival,
-            CodeHold
+            CodeHold, Conversion
         });
     }
 }

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 
 use crate::keys::{CategoryKey, OfferKey};
-use crate::profile::records::Origin;
 use crate::profile::records::dropped::Drops;
 use crate::profile::tallies::evidence::Tally;
 use crate::profile::tallies::receptions::Reception;
-use crate::profile::tallies::strata::{Cohorts, StratumKey};
+use crate::profile::tallies::strata::{Cohorts, StratumKey, Support};
 
 /// A group of sums that can be added and subtracted together.
 pub trait Counter: Copy + Default + PartialEq {
@@ -40,23 +39,23 @@ pub struct Counts {
     pub categories: BTreeMap<CategoryKey, Tally>,
     /// The uplift counters, by model, offer and stratum.
     pub strata: BTreeMap<StratumKey, Cohorts>,
-    /// The conversions that `strata` lacks, by origin, so that their days can be dropped. Empty in a weighted sum.
-    pub(crate) conversions: BTreeMap<(StratumKey, Origin), Cohorts>,
+    /// The conversions that `strata` lacks, by their origins, so that their days can be dropped. Empty in a weighted sum.
+    pub(crate) conversions: BTreeMap<(StratumKey, Support), Cohorts>,
     /// The tallies for online learners and calibration, by model, offer and feature groups.
     pub receptions: BTreeMap<Reception, Tally>,
 }
 
 /// Adds `counter` multiplied by `times` to the entry of `key`, and removes an entry that becomes zero.
-pub(crate) fn add_at<K: Ord + Copy, C: Counter>(map: &mut BTreeMap<K, C>, key: K, counter: C, times: i64) {
-    let own = map.entry(key).or_default();
+pub(crate) fn add_at<K: Ord + Clone, C: Counter>(map: &mut BTreeMap<K, C>, key: K, counter: C, times: i64) {
+    let own = map.entry(key.clone()).or_default();
     own.add_times(counter, times);
     if *own == C::default() {
         map.remove(&key);
     }
 }
 
-fn add<K: Ord + Copy, C: Counter>(own: &mut BTreeMap<K, C>, more: &BTreeMap<K, C>, times: i64) {
-    more.iter().for_each(|(key, counter)| add_at(own, *key, *counter, times));
+fn add<K: Ord + Clone, C: Counter>(own: &mut BTreeMap<K, C>, more: &BTreeMap<K, C>, times: i64) {
+    more.iter().for_each(|(key, counter)| add_at(own, key.clone(), *counter, times));
 }
 
 impl Counts {
@@ -73,7 +72,7 @@ impl Counts {
         }
 
         self.add_sums(period, weight);
-        for ((place, _), cohorts) in period.conversions.iter().filter(|((_, origin), _)| !drops.covers(*origin)) {
+        for ((place, _), cohorts) in period.conversions.iter().filter(|((_, support), _)| support.counts(drops)) {
             add_at(&mut self.strata, *place, *cohorts, weight);
         }
     }
@@ -88,8 +87,11 @@ impl Counts {
 
     /// Drops the origins of the conversions that `drops` does not cover, to save room.
     pub(crate) fn forget_origins(&mut self, drops: &Drops) {
-        for ((place, _), cohorts) in self.conversions.extract_if(.., |(_, origin), _| !drops.covers(*origin)) {
-            add_at(&mut self.strata, place, cohorts, 1);
+        for ((place, support), cohorts) in self.conversions.extract_if(.., |(_, support), _| support.has_origin(drops))
+        {
+            if support.counts(drops) {
+                add_at(&mut self.strata, place, cohorts, 1);
+            }
         }
     }
 
@@ -98,12 +100,14 @@ impl Counts {
         self.strata.keys().copied().chain(self.conversions.keys().map(|(place, _)| *place))
     }
 
-    /// Returns the number of entries in the maps.
+    /// Returns the number of entries in the maps. A conversion has one for each origin.
     pub(crate) fn entries(&self) -> usize {
-        self.offers.len() + self.categories.len() + self.strata.len() + self.conversions.len() + self.receptions.len()
+        let conversions: usize = self.conversions.keys().map(|(_, support)| support.size()).sum();
+        self.offers.len() + self.categories.len() + self.strata.len() + conversions + self.receptions.len()
     }
 
     /// Splits the counts into one or more parts that add up to the whole, with at most `most` entries in each map.
+    /// Only the origins of a part's last conversion can exceed that number.
     pub(crate) fn split(&self, most: usize) -> impl Iterator<Item = Counts> {
         let mut offers = self.offers.iter();
         let mut categories = self.categories.iter();
@@ -113,12 +117,19 @@ impl Counts {
         let mut all = Some(self.all);
         std::iter::from_fn(move || {
             let is_first = all.is_some();
+            let mut origins = 0;
+            let next_conversion = || {
+                let (key, cohorts) = (origins < most).then(|| conversions.next())??;
+                origins += key.1.size();
+                Some((key.clone(), *cohorts))
+            };
+
             let part = Counts {
                 all: all.take().unwrap_or_default(),
                 offers: offers.by_ref().take(most).map(|(key, tally)| (*key, *tally)).collect(),
                 categories: categories.by_ref().take(most).map(|(key, tally)| (*key, *tally)).collect(),
                 strata: strata.by_ref().take(most).map(|(key, cohorts)| (*key, *cohorts)).collect(),
-                conversions: conversions.by_ref().take(most).map(|(key, cohorts)| (*key, *cohorts)).collect(),
+                conversions: std::iter::from_fn(next_conversion).collect(),
                 receptions: receptions.by_ref().take(most).map(|(key, tally)| (*key, *tally)).collect(),
             };
             (is_first || part.entries() > 0).then_some(part)

@@ -13,11 +13,10 @@ use crate::limits::{
     EVIDENCE_COUNTERS_MAX, EVIDENCE_FORGOTTEN_MAX, EVIDENCE_SINGLE_DAYS, EVIDENCE_SINGLE_DAYS_MIN, EVIDENCE_SLACK,
     STRATA_PER_TENANT,
 };
-use crate::profile::records::Origin;
 use crate::profile::tallies::counts::{Counter, Counts, add_at};
 use crate::profile::tallies::evidence_rules::{Rules, Source};
 use crate::profile::tallies::receptions::{FeatureBins, Receptions};
-use crate::profile::tallies::strata::{Contribution, StratumKey};
+use crate::profile::tallies::strata::{Contribution, StratumKey, Support};
 use crate::time::Day;
 
 /// The number of propositions that were shown, and how many of them had a positive outcome.
@@ -147,38 +146,37 @@ impl Evidence {
     /// A conversion without a counter was enrolled on another shard, or while the table was full. It counts only while
     /// the table is at most half full, so that skipped customers do not bias the rate.
     pub fn try_out(&mut self, seen: &Contribution) {
-        let room = if seen.converted { STRATA_PER_TENANT / 2 } else { STRATA_PER_TENANT };
+        let room = if seen.is_conversion() { STRATA_PER_TENANT / 2 } else { STRATA_PER_TENANT };
         let has_room = self.strata.contains(&seen.place) || self.strata.len() < room;
         let Some(period) = self.period_for(seen.source, seen.day).filter(|_| has_room) else { return };
 
-        if let Some(former) = seen.former_origin {
-            // Another shard may have counted the conversion, which then stays there.
-            let counted = self.periods.get(&period).and_then(|counts| counts.conversions.get(&(seen.place, former)));
-            let arm = counted.map(|cohorts| if seen.control { cohorts.control } else { cohorts.treated });
-            if arm.is_none_or(|arm| arm.converted == 0) {
-                return;
-            }
-            self.count_conversion(period, seen, former, -1);
+        self.strata.insert(seen.place);
+        if !seen.is_conversion() {
+            return self.count(period, |counts, times| add_at(&mut counts.strata, seen.place, seen.cohorts(), times));
         }
 
-        self.strata.insert(seen.place);
-        if seen.converted {
-            self.count_conversion(period, seen, seen.origin, 1);
-        } else {
-            self.count(period, |counts, times| add_at(&mut counts.strata, seen.place, seen.cohorts(), times));
+        // After a merge or a handover, the former count is on another shard, and stays there.
+        let former = (seen.place, Support { origins: seen.former.clone(), elsewhere: Box::default() });
+        let counted = self.periods.get(&period).and_then(|counts| counts.conversions.get(&former));
+        let arm = counted.map(|cohorts| if seen.control { cohorts.control } else { cohorts.treated });
+        let mut elsewhere = seen.former.clone();
+        if arm.is_some_and(|arm| arm.converted > 0) {
+            self.count_conversion(period, seen, former.1, -1);
+            elsewhere = Box::default();
         }
+        self.count_conversion(period, seen, Support { origins: seen.origins.clone(), elsewhere }, 1);
     }
 
-    /// Adds a conversion of this `origin` to its period and to the weighted sum. A `sign` of -1 removes it.
-    fn count_conversion(&mut self, period: Period, seen: &Contribution, origin: Origin, sign: i64) {
-        let counts = Arc::make_mut(self.periods.entry(period).or_default());
-        add_at(&mut counts.conversions, (seen.place, origin), seen.cohorts(), sign);
-
+    /// Adds a conversion with this `support` to its period and to the weighted sum. A `sign` of -1 removes it.
+    fn count_conversion(&mut self, period: Period, seen: &Contribution, support: Support, sign: i64) {
         let rules = &self.head.rules;
-        if !rules.dropped_reports.covers(origin) {
+        if support.counts(&rules.dropped_reports) {
             let times = sign * i64::from(period.weight(rules));
             add_at(&mut Arc::make_mut(&mut self.weighted).strata, seen.place, seen.cohorts(), times);
         }
+
+        let counts = Arc::make_mut(self.periods.entry(period).or_default());
+        add_at(&mut counts.conversions, (seen.place, support), seen.cohorts(), sign);
         self.head.changes += 1;
     }
 
@@ -355,6 +353,7 @@ mod tests {
     use crate::keys::SiteRowKey;
     use crate::learn::Tallies;
     use crate::model::settings::DayRange;
+    use crate::profile::records::Origin;
     use crate::profile::tallies::phases::Phase;
     use crate::profile::tallies::strata::Cohort;
 
@@ -387,9 +386,8 @@ mod tests {
             phase: Phase(7),
             source: Source::Known,
             day: Day(day),
-            converted,
-            origin,
-            former_origin: None,
+            origins: converted.then_some(origin).into_iter().collect(),
+            former: Box::default(),
         }
     }
 

@@ -5,12 +5,14 @@
 //! summed from the profiles on request, so there is no second counter that could disagree.
 
 use std::borrow::Cow;
+use std::num::NonZeroU64;
 
 use bincode::de::Decoder;
 use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::collections::SortDyn;
 use crate::keys::{Micros, OfferKey, OutcomeKey, SiteRowKey};
 use crate::limits::{
     EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MODELS_MAX, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT,
@@ -85,6 +87,18 @@ pub struct Participation {
     pub windows: Vec<Opened>,
     /// The outcomes received in the windows, by offer and outcome.
     pub reactions: Vec<Reaction>,
+    /// The reports of the outcome that the stratum measures.
+    pub conversions: Box<[Conversion]>,
+}
+
+/// One report that lets a customer count as converted for uplift, unless its origin is dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Conversion {
+    /// The offer, or `EVERY_OFFER` for a purchase event.
+    pub(crate) offer: OfferKey,
+    /// The hash of the order, whose origin changes when a more trusted source reports it.
+    pub(crate) order: Option<NonZeroU64>,
+    pub(crate) origin: Origin,
 }
 
 /// The window in which the outcomes of one offer count for an experiment.
@@ -95,12 +109,8 @@ pub struct Opened {
     /// The length of the window, in days.
     pub days: u16,
     /// True if the enrolling decision opened the window, so that the experiment cannot have influenced the choice of
-    /// offer.
+    /// offer. Only such windows count for uplift.
     pub first: bool,
-    /// True if the window counts for an uplift model, and the outcome that the model measures has not occurred yet.
-    pub awaited: bool,
-    /// The origin under which uplift counts that outcome; unknown until it occurs.
-    pub converted_by: PackedOrigin,
     /// Time when the offer was first proposed or withheld.
     pub at: Timestamp,
 }
@@ -170,7 +180,28 @@ pub struct Slice {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode)]
 pub struct Experiments(Vec<Participation>);
 
+impl Conversion {
+    fn is_for(&self, window: &Opened) -> bool {
+        [window.offer, EVERY_OFFER].contains(&self.offer)
+    }
+
+    /// Returns true if `other` can never count without this report. No source outranks a server, so its orders keep their origin.
+    fn stands_for(&self, other: &Conversion) -> bool {
+        let is_alike = self.offer == other.offer && self.origin == other.origin;
+        is_alike && (self.order == other.order || self.origin.source == Trust::Key)
+    }
+}
+
 impl Opened {
+    /// Returns the origins of the `conversions` that count for this window's offer, sorted.
+    fn origins_in(&self, conversions: &[Conversion]) -> Box<[Origin]> {
+        let mut origins: Vec<_> =
+            conversions.iter().filter(|known| known.is_for(self)).map(|known| known.origin).collect();
+        origins.sort_dyn_by_key(|origin| *origin);
+        origins.dedup();
+        origins.into()
+    }
+
     /// Returns true if the window is still open at `now`.
     fn is_open(&self, now: Timestamp) -> bool {
         now.since_ms(self.at) < i64::from(self.days) * DAY_MS
@@ -231,30 +262,38 @@ impl Participation {
         let place = StratumKey { model, offer: window.offer, stratum: number };
         let Participation { control, phase, source, .. } = *self;
         let day = Day::of(window.at);
-        Some(Contribution {
-            place,
-            control,
-            phase,
-            source,
-            day,
-            converted: false,
-            origin: Origin::default(),
-            former_origin: None,
-        })
+        Some(Contribution { place, control, phase, source, day, origins: Box::default(), former: Box::default() })
     }
 
-    /// Counts the first conversion in the window at `place` for uplift. A more trusted source's report takes it over.
-    fn convert(&mut self, place: usize, origin: Origin) -> Option<Contribution> {
-        let window = &mut self.windows[place];
-        let former_origin = window.converted_by.get();
-        if !window.awaited && former_origin.is_none_or(|former| former.source <= origin.source) {
-            return None;
+    /// Notes a report at time `at` if it `is_measured`, and gives earlier reports of its order its origin.
+    /// Returns the changes of the uplift counters. O(windows · conversions).
+    fn convert(&mut self, report: Conversion, is_measured: bool, at: Timestamp) -> Vec<Contribution> {
+        let mut after = self.conversions.to_vec();
+        for known in after.iter_mut().filter(|known| known.order.is_some() && known.order == report.order) {
+            known.origin = report.origin;
         }
 
-        window.awaited = false;
-        window.converted_by = PackedOrigin::new(origin);
-        let enrolled = self.contribution(&self.windows[place])?;
-        Some(Contribution { converted: true, origin, former_origin, ..enrolled })
+        let is_in_window = self.windows.iter().any(|window| window.first && window.holds(at) && report.is_for(window));
+        if is_measured && is_in_window && !after.iter().any(|known| known.stands_for(&report)) {
+            after.push(report);
+        }
+        if *after == *self.conversions {
+            return Vec::new();
+        }
+
+        let before = std::mem::replace(&mut self.conversions, after.into());
+        let change = |window: &Opened| {
+            let former = window.origins_in(&before);
+            let origins = window.origins_in(&self.conversions);
+            let enrolled = self.contribution(window).filter(|_| origins != former)?;
+            Some(Contribution { origins, former, ..enrolled })
+        };
+        self.windows.iter().filter(|window| window.first).filter_map(change).collect()
+    }
+
+    /// Returns true if uplift counts this outcome as the customer's conversion.
+    fn measures(&self, outcome: OutcomeKey) -> bool {
+        self.stratum.is_some_and(|stratum| stratum.outcome == outcome)
     }
 
     /// Returns the participation without the outcomes whose origin `is_dropped`.
@@ -309,8 +348,7 @@ impl Participation {
         self.note_moves(later.control, &later.sides);
         for window in later.windows {
             if let Err(place) = self.windows.binary_search_by_key(&window.offer, |known| known.offer) {
-                let converted_by = PackedOrigin::UNKNOWN;
-                self.windows.insert(place, Opened { first: false, awaited: false, converted_by, ..window });
+                self.windows.insert(place, Opened { first: false, ..window });
             }
         }
         later.reactions.into_iter().for_each(|heard| self.hear(heard));
@@ -407,6 +445,7 @@ impl Experiments {
                     currencies: Currencies::None,
                     windows,
                     reactions,
+                    conversions: Box::default(),
                 };
                 self.0.insert(place, new);
                 place
@@ -414,14 +453,12 @@ impl Experiments {
         };
         let part = &mut self.0[place];
         let first = part.windows.is_empty();
-        let awaited = first && part.stratum.is_some();
         let mut joined = Vec::new();
         for offer in offers {
             match part.windows.binary_search_by_key(offer, |window| window.offer) {
                 Err(place) if room > 0 => {
-                    let converted_by = PackedOrigin::UNKNOWN;
-                    part.windows.insert(place, Opened { offer: *offer, days, first, awaited, converted_by, at: now });
-                    joined.extend(part.contribution(&part.windows[place]).filter(|_| awaited));
+                    part.windows.insert(place, Opened { offer: *offer, days, first, at: now });
+                    joined.extend(part.contribution(&part.windows[place]).filter(|_| first));
                     room -= 1;
                 }
                 Ok(_) | Err(_) => {}
@@ -463,10 +500,8 @@ impl Experiments {
             if place.is_none() && !counts_any() {
                 continue;
             }
-            if let Some(place) = place
-                && part.stratum.is_some_and(|stratum| stratum.outcome == outcome)
-            {
-                converted.extend(part.convert(place, origin));
+            if part.measures(outcome) {
+                converted.extend(part.convert(Conversion { offer, order: None, origin }, true, now));
             }
             part.hear(Reaction { offer, outcome, origin: PackedOrigin::new(origin), positive, times: 1, value });
         }
@@ -479,26 +514,19 @@ impl Experiments {
         open.filter(|part| provenance.may_convert(part.source)).map(|part| part.experiment).collect()
     }
 
-    /// Returns the conversions that an order in these experiments adds for uplift: that of `offer`, or else of each offer.
+    /// Returns what the `report` of an order in these experiments changes for uplift.
     pub(crate) fn convert(
         &mut self,
         experiments: &[ExperimentId],
-        offer: Option<OfferKey>,
+        report: Conversion,
         outcome: OutcomeKey,
-        origin: Origin,
         at: Timestamp,
     ) -> Vec<Contribution> {
-        let mut converted = Vec::new();
-        let measuring = self.0.iter_mut().filter(|part| part.stratum.is_some_and(|stratum| stratum.outcome == outcome));
-        for part in measuring.filter(|part| experiments.contains(&part.experiment)) {
-            for place in 0..part.windows.len() {
-                let window = part.windows[place];
-                if window.holds(at) && offer.is_none_or(|offer| offer == window.offer) {
-                    converted.extend(part.convert(place, origin));
-                }
-            }
-        }
-        converted
+        let convert = |part: &mut Participation| {
+            let is_measured = part.measures(outcome) && experiments.contains(&part.experiment);
+            part.convert(report, is_measured, at)
+        };
+        self.0.iter_mut().flat_map(convert).collect()
     }
 
     /// Adds a reaction to an experiment, even after its windows have closed.
@@ -558,7 +586,12 @@ impl Experiments {
         self.0.shrink_to_fit();
     }
 
-    /// Returns an upper bound on the decoded size of all participations, in bytes.
+    /// Returns the size of the conversions, in bytes. They count against the quota `factBytes`.
+    pub(crate) fn conversion_weight(&self) -> usize {
+        self.0.iter().map(|part| size_of_val(&*part.conversions)).sum()
+    }
+
+    /// Returns an upper bound on the decoded size of all participations without their conversions, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let lists = |part: &Participation| {
             size_of_val(&*part.sides) + size_of_val(&*part.windows) + size_of_val(&*part.reactions)

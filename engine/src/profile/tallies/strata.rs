@@ -5,6 +5,7 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{ModelKey, OfferKey, OutcomeKey};
 use crate::profile::records::Origin;
+use crate::profile::records::dropped::Drops;
 use crate::profile::tallies::counts::Counter;
 use crate::profile::tallies::evidence_rules::Source;
 use crate::profile::tallies::phases::Phase;
@@ -58,7 +59,7 @@ pub struct Cohorts {
 }
 
 /// One customer's enrollment or conversion, to be added to an uplift counter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contribution {
     /// The key of the counter.
     pub place: StratumKey,
@@ -70,12 +71,34 @@ pub struct Contribution {
     pub source: Source,
     /// The day of the decision that enrolled the customer.
     pub day: Day,
-    /// True if the customer converted; false if the customer was just enrolled.
-    pub converted: bool,
-    /// The source and the day of the report of a conversion.
-    pub origin: Origin,
-    /// The origin under which the conversion has counted so far, if a more trusted source has reported it now.
-    pub former_origin: Option<Origin>,
+    /// The origins of the reports of the customer's conversion, sorted. Empty if the customer was just enrolled.
+    pub origins: Box<[Origin]>,
+    /// The origins under which the conversion has counted so far.
+    pub former: Box<[Origin]>,
+}
+
+/// The reports that a conversion rests on. It counts for as long as one of their origins is not dropped.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) struct Support {
+    pub(crate) origins: Box<[Origin]>,
+    /// The origins under which another shard counts the conversion. It counts here only once they are all dropped.
+    pub(crate) elsewhere: Box<[Origin]>,
+}
+
+impl Support {
+    pub(crate) fn counts(&self, drops: &Drops) -> bool {
+        self.has_origin(drops) && self.elsewhere.iter().all(|origin| drops.covers(*origin))
+    }
+
+    /// Returns true if `drops` leaves one of the conversion's origins.
+    pub(crate) fn has_origin(&self, drops: &Drops) -> bool {
+        self.origins.iter().any(|origin| !drops.covers(*origin))
+    }
+
+    /// Returns the number of origins.
+    pub(crate) fn size(&self) -> usize {
+        self.origins.len() + self.elsewhere.len()
+    }
 }
 
 impl Cohort {
@@ -125,9 +148,15 @@ impl Counter for Cohorts {
 }
 
 impl Contribution {
+    /// Returns true for a conversion, and false for an enrollment.
+    pub(crate) fn is_conversion(&self) -> bool {
+        !self.origins.is_empty()
+    }
+
     /// Returns the amounts that this enrollment or conversion adds to its uplift counter.
     pub(crate) fn cohorts(&self) -> Cohorts {
-        let own = Cohort::new((!self.converted).into(), self.converted.into(), self.phase.weight(self.control));
+        let converted = self.is_conversion();
+        let own = Cohort::new((!converted).into(), converted.into(), self.phase.weight(self.control));
         let (treated, control) = if self.control { (Cohort::default(), own) } else { (own, Cohort::default()) };
         Cohorts { treated, control }
     }

@@ -545,7 +545,7 @@ fn inconsistent_metrics_experiments_and_merges_do_not_decode() {
     assert!(decode::<Metrics>("sorted series", &encode(&series)).is_ok());
     series.reverse();
     assert!(decode::<Metrics>("unsorted series", &encode(&series)).is_err());
-    let without_windows = decode::<Experiments>("a participation", &[1, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+    let without_windows = decode::<Experiments>("a participation", &[1, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     assert!(without_windows.unwrap_err().to_string().contains("inconsistent"));
     assert!(
         decode::<Merges>("neither source nor target", &[1, 0, 0, 0, 0, 0, 0, 0])

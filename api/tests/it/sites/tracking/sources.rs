@@ -227,8 +227,8 @@ async fn only_an_admin_drops_days_with_an_audit_entry_and_no_deletion_brings_the
     assert_eq!(shop.node.call("DELETE", "/api/v1/sites/Web?force=true", "").await.status, 409);
 }
 
-#[tokio::test(start_paused = true)]
-async fn uplift_leaves_out_the_conversions_of_dropped_days() {
+/// Opens a shop with an experiment in the flow `test`, and returns the id of a model.
+async fn uplift_shop() -> (Shop, String) {
     let shop = Shop::tracking(json!([])).await;
     let nodes = json!([{"id": "all", "type": "inventory", "phase": 1, "position": 0, "config": {}}]);
     let flow =
@@ -236,7 +236,12 @@ async fn uplift_leaves_out_the_conversions_of_dropped_days() {
     shop.node.create("decision-flows", &json!({"key": "test", "name": "Test", "draftConfig": flow}).to_string()).await;
     shop.node.ok("POST", "/api/v1/decision-flows/publish", r#"{"id": "test"}"#).await;
     let model = shop.node.create("algorithm-models", r#"{"name": "plain", "modelType": "thompson_bandit"}"#).await;
+    (shop, model)
+}
 
+#[tokio::test(start_paused = true)]
+async fn uplift_leaves_out_the_conversions_of_dropped_days() {
+    let (shop, model) = uplift_shop().await;
     let decide = async |customer: &str| {
         let body = json!({"customerId": customer, "decisionFlowKey": "test", "limit": 1});
         shop.node.ok("POST", "/api/v1/recommend", &body.to_string()).await["decisions"][0]["offerId"].take()
@@ -271,4 +276,63 @@ async fn uplift_leaves_out_the_conversions_of_dropped_days() {
     // By now the evidence is summed by month.
     shop.node.clock.advance(Duration::from_hours(24 * 60));
     check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn uplift_and_experiments_agree_on_who_has_converted_whichever_days_are_dropped() {
+    let (shop, model) = uplift_shop().await;
+    let customers = ["a", "b", "c", "d", "e", "f"];
+    for customer in customers {
+        let body = json!({"customerId": format!("visitor:web:{customer}"), "decisionFlowKey": "test", "limit": 1});
+        shop.node.ok("POST", "/api/v1/recommend", &body.to_string()).await;
+    }
+
+    // Each customer's reports on three days. An order keeps the day of its most trusted source's first report.
+    let histories = [
+        ["page 1", "page 2", "page 3"],
+        ["page 1", "server 1", "server 1"],
+        ["server 1", "page 2", "outcome"],
+        ["page 1", "merge", "server 2"],
+        ["outcome", "merge", "outcome"],
+        ["page 1", "merge", "server 1"],
+    ];
+    for day in 0..3 {
+        shop.node.clock.advance(Duration::from_hours(24));
+        for (customer, history) in customers.into_iter().zip(histories) {
+            let id = format!("visitor:web:{customer}");
+            match history[day].split_once(' ') {
+                Some(("page", number)) => {
+                    shop.show_bike(json!({"visitor": customer})).await;
+                    assert_eq!(shop.as_page(&[order(customer, number, 1)]).await, ALL_ACCEPTED);
+                }
+                Some((_, number)) => assert_eq!(shop.as_server(&[order(&id, number, 1)]).await, ALL_ACCEPTED),
+                None if history[day] == "merge" => {
+                    // One of these customers is on another shard.
+                    for (from, into) in (0..4).map(|turn| (turn, turn + 1)) {
+                        let from = if from == 0 { id.clone() } else { format!("{customer}{from}") };
+                        let path = format!("/api/v1/profiles/{customer}{into}/merge");
+                        shop.node.ok("POST", &path, &json!({"from": from}).to_string()).await;
+                    }
+                }
+                None => {
+                    let body = json!({"customerId": id, "offerId": "Bike", "outcome": "conversion",
+                        "idempotencyKey": day.to_string()});
+                    shop.node.ok("POST", "/api/v1/respond", &body.to_string()).await;
+                }
+            }
+        }
+    }
+
+    let origins = ["2026-06-02", "2026-06-03", "2026-06-04"].map(|day| [(day, "anonymous"), (day, "server")]).concat();
+    for subset in 0..1 << origins.len() {
+        let dropped = origins.iter().enumerate().filter(|(place, _)| subset >> place & 1 == 1);
+        let days =
+            Value::from_iter(dropped.map(|(_, (day, source))| json!({"from": day, "to": day, "source": source})));
+        shop.node.ok("PUT", "/api/v1/settings?wait=all", &json!({"droppedReports": days}).to_string()).await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+
+        let results = shop.node.ok("GET", "/api/v1/experiments/test/results?outcome=conversion", "").await;
+        let uplift = shop.node.ok("GET", &format!("/api/v1/algorithm-models/{model}/uplift"), "").await;
+        assert_eq!(uplift["overall"]["treatment"]["converted"], results["arms"]["treatment"]["converted"], "{days}");
+    }
 }
