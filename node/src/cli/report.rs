@@ -145,6 +145,7 @@ fn explain_not_counted(rows: &[Row<'_>]) -> Vec<String> {
         line(|counts| counts.expired, "that a web page sent with an expired token"),
         line(|counts| counts.bot, "from bots"),
         line(|counts| counts.ignored, "without consent, proof of identity, a share of a cap, or a matching decision"),
+        line(|counts| counts.unproven, "of orders that listed an offer whose decisions are not kept"),
     ];
     lines.into_iter().flatten().collect()
 }
@@ -183,7 +184,7 @@ fn names(row: &Row<'_>) -> [String; 7] {
 /// Returns a row's value for each of [`SUMS`].
 fn sums(row: &Row<'_>) -> [String; 11] {
     let percent = |rate: Option<Number>| cell(rate.map(|Number(rate)| format!("{:.1} %", 100.0 * rate)));
-    let NotCounted { repeat, over_cap, holdout, expired, bot, ignored } = row.not_counted;
+    let NotCounted { repeat, over_cap, holdout, expired, bot, ignored, unproven } = row.not_counted;
     [
         row.proposed.to_string(),
         row.impressions.to_string(),
@@ -195,6 +196,6 @@ fn sums(row: &Row<'_>) -> [String; 11] {
         json!(row.revenue).to_string(),
         json!(row.spend).to_string(),
         percent(row.fallback_rate),
-        (repeat + over_cap + holdout + expired + bot + ignored).to_string(),
+        (repeat + over_cap + holdout + expired + bot + ignored + unproven).to_string(),
     ]
 }

@@ -146,6 +146,8 @@ pub struct NotCounted {
     pub bot: u64,
     /// The sender lacked consent, proof of identity or a share of a cap, or the outcome belongs to no decision.
     pub ignored: u64,
+    /// An order listed the offer, whose decisions are not kept, and the customer had no impression of it.
+    pub unproven: u64,
 }
 
 /// The size of a row as JSON, in bytes, for which an answer has room at first.
@@ -262,7 +264,7 @@ impl Table {
         let site = source.site_id.and_then(|id| catalog.sites().by_id(id));
         let group = |is_grouped: bool, value: Option<&'a str>| is_grouped.then(|| value.map(text));
         let rate = |part: u64, whole: u64| (whole > 0).then(|| Number(part as f64 / whole as f64));
-        let [repeat, over_cap, holdout, expired, bot, ignored] = sums.uncounted;
+        let [repeat, over_cap, holdout, expired, bot, ignored, unproven] = sums.uncounted;
         let [max_value, cap_share, orders_per_day] = sums.ignored_value.map(|value| money(Micros(value)));
 
         Row {
@@ -298,7 +300,7 @@ impl Table {
             } else {
                 self.days.start() < complete_from || !incomplete_days.is_empty()
             },
-            not_counted: NotCounted { repeat, over_cap, holdout, expired, bot, ignored },
+            not_counted: NotCounted { repeat, over_cap, holdout, expired, bot, ignored, unproven },
             ignored_value: IgnoredValue { max_value, cap_share, orders_per_day },
         }
     }
@@ -308,6 +310,17 @@ impl Table {
         let rows = || self.report.rows.iter().map(|(_, sums)| sums);
         let note = currency_note(self.report.view.catalog.settings(), rows().map(|sums| sums.currencies));
         note.filter(|_| rows().any(|sums| sums.revenue != 0))
+    }
+
+    /// Returns the reasons why the sums may mislead.
+    fn notes(&self) -> Vec<String> {
+        let has_unproven = self.report.rows.iter().any(|(_, sums)| sums.uncounted[Uncounted::Unproven as usize] > 0);
+        let unproven = has_unproven.then(|| {
+            "Conversions and revenue may be too low: the orders under notCounted.unproven listed offers whose decisions \
+             are not kept. Report Promotion Viewed, or set keepPropositions."
+                .to_owned()
+        });
+        self.currency_note().into_iter().chain(unproven).collect()
     }
 
     fn json(&self) -> Response {
@@ -322,7 +335,7 @@ impl Table {
             dropped_days: self.report.dropped_days.iter().map(date).collect(),
             kept_from: (self.days.start() < complete_from).then(|| date(complete_from)),
             unreachable_nodes: unreachable.iter().copied().map(NodeName).collect(),
-            notes: Vec::from_iter(self.currency_note()),
+            notes: self.notes(),
         };
 
         let mut json = Vec::with_capacity((self.report.rows.len() + 1) * USUAL_ROW_BYTES);
@@ -348,7 +361,7 @@ impl Table {
         header.extend(ValueLimit::ALL.iter().flat_map(|limit| [",ignoredValue.", limit.as_str()]).chain([",notes\n"]));
 
         let mut writer = csv::WriterBuilder::new().has_headers(false).from_writer(header.into_bytes());
-        let mut note = self.currency_note();
+        let mut note = Some(self.notes().join(" "));
         for row in self.rows(without_formula) {
             writer.serialize((row, note.take())).expect("all rows have the same columns");
         }

@@ -12,15 +12,20 @@ use proffer_engine::model::offer::Enforcement;
 use proffer_engine::model::shop_event::ShopEvent;
 use proffer_engine::profile::command::CountEvent;
 use proffer_engine::profile::command::measuring::EventRequest;
+use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::ledger::facts::{Order, OrderReport};
-use proffer_engine::profile::records::{Dimensions, OutcomeKind, Uncounted, ValueLimit};
+use proffer_engine::profile::records::{
+    Dimensions, LogRecord, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted, ValueLimit,
+};
 use proffer_engine::profile::state::Reservation;
 use proffer_engine::time::Day;
 use proffer_engine::value::Value;
 
+use crate::admission::sites::Rate;
 use crate::context::request::typed;
 use crate::handlers::decisions::respond;
 use crate::handlers::lookup::key_named;
+use crate::limits::IGNORED_VALUE_MEMORY;
 use crate::problem::Problem;
 use crate::sites::ignored::Ignored;
 use crate::sites::json::{Lenient, members};
@@ -204,22 +209,50 @@ impl Sender<'_> {
         offers
     }
 
-    /// Returns a warning if such an offer has not converted, because the profile knows of no contact with it.
+    /// Returns a warning if such an offer has not converted, because the profile knows of no contact with it. Reports
+    /// then show the order as unproven.
     pub(super) async fn unproven_mention(self, message: &Message, person: &Person, order_id: &str) -> Option<Problem> {
         let ctx = self.ctx;
         let found = Box::pin(ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline)).await.ok()?;
         let order = found.profile?.interactions?.orders.get(Order::hash_of(order_id, None))?;
 
-        let unkept = self.unkept_offers(message);
-        let mut waiting = order.candidates.iter().map(|candidate| candidate.claim.shown.offer);
-        let offer = ctx.view.catalog.offers().id_of(waiting.find(|offer| unkept.contains(offer))?)?;
+        let mut offers = self.unkept_offers(message);
+        offers.retain(|offer| order.candidates.iter().any(|candidate| candidate.claim.shown.offer == *offer));
+        offers.iter().for_each(|offer| self.log_unproven(*offer, (&found.customer.0, order_id)));
 
+        let offer = ctx.view.catalog.offers().id_of(*offers.first()?)?;
         let warning = format!(
             "are stored, but give the offer {:?} no conversion, because the customer has no impression of it and its \
              decisions are not kept; report Promotion Viewed, or set keepPropositions",
             abbreviate(offer, 48)
         );
         Some(Problem::invalid("/properties", warning))
+    }
+
+    /// Logs the conversion that an order may have lost. A node does so once for the retries of one `order`.
+    fn log_unproven(self, offer: OfferKey, order: (&str, &str)) {
+        let ctx = self.ctx;
+        let once = Rate::new(1, IGNORED_VALUE_MEMORY);
+        if ctx.app.ignored_values.take((ctx.view.number, offer, order), once, false).is_none() {
+            return;
+        }
+
+        let at = ctx.handle().time().unwrap_or_else(|_| ctx.now());
+        let origin = Origin { source: Trust::Key, day: ctx.view.snapshot.calendar().day_at(at) };
+        let outcome = LoggedOutcome::new(origin, OutcomeKind::Reported(CONVERSION), self.unplaced(offer), None);
+        let body = RecordBody::Outcome(Box::new(LoggedOutcome { uncounted: Some(Uncounted::Unproven), ..outcome }));
+        ctx.handle().log(&LogRecord { tenant: ctx.tenant().clone(), customer: None, at, body });
+    }
+
+    /// Returns the dimensions of an outcome that has joined no proposition.
+    fn unplaced(self, offer: OfferKey) -> Dimensions {
+        Dimensions {
+            offer,
+            category: self.ctx.view.snapshot.category_of(offer),
+            creative: CreativeKey::NONE,
+            channel: ChannelKey::NONE,
+            placement: PlacementKey::NONE,
+        }
     }
 
     /// Logs a page's order that `limit` has rejected, under the offer that would have got its revenue, if any.
@@ -231,19 +264,12 @@ impl Sender<'_> {
         person: &Person,
     ) {
         let Some(page) = self.page else { return };
-        let view = &self.ctx.view;
         let offer = self.main_offer(message.json.at("properties")).unwrap_or(OfferKey::NONE);
 
         let ignored = Ignored {
             source: page.trust(person),
             kind: OutcomeKind::Reported(CONVERSION),
-            shown: Dimensions {
-                offer,
-                category: view.snapshot.category_of(offer),
-                creative: CreativeKey::NONE,
-                channel: ChannelKey::NONE,
-                placement: PlacementKey::NONE,
-            },
+            shown: self.unplaced(offer),
             proposition: None,
             uncounted: Some(Uncounted::Ignored),
             value: event.value,

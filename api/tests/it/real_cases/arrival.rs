@@ -265,6 +265,42 @@ async fn answer_and_log_name_a_product_whose_proposition_may_not_have_been_kept(
 
     let logged = records(&shop.node, "rejection").await;
     assert_eq!(Vec::from_iter(logged.iter().map(|record| &record["customerId"])), ["ann"]);
+
+    // A retry is the same order.
+    shop.put("settings", json!({"keepPropositions": false})).await;
+    assert!(is_waiting("ann").await);
+
+    let report = shop.get("reports").await;
+    assert_eq!(report["items"][0]["notCounted"]["unproven"], 1, "{report}");
+    assert!(report["notes"].to_string().contains("keepPropositions"), "{report}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listed_product_of_an_uncapped_offer_counts_alike_in_both_arms() {
+    for (percent, arm) in [(0, "treatment"), (100, "control")] {
+        for is_global in [false, true] {
+            let shop = Shop::open().await;
+            shop.put("offers/a", json!({"caps": []})).await;
+            shop.put("settings", json!({"outcomeWindowDays": 1})).await;
+            match is_global {
+                true => _ = shop.put("settings", json!({"globalHoldout": {"percent": percent}})).await,
+                false => hold_out(&shop, percent).await,
+            }
+
+            // Only the control group's second decision is stored, and the first proposition has expired.
+            shop.recommend("ann").await;
+            shop.travel_to("2026-06-04T12:00:00Z");
+            shop.recommend("ann").await;
+            complete_order(&shop, "ann", json!({"total": 80, "products": [{"sku": "A"}]})).await;
+
+            let key = if is_global { proffer_engine::model::settings::GLOBAL_HOLDOUT } else { "test" };
+            for query in ["", "?offerId=A", "?offerId=A&outcome=conversion"] {
+                let results = shop.get(&format!("experiments/{key}/results{query}")).await;
+                let sums = ["customers", "converted", "revenue"].map(|name| &results["arms"][arm][name]);
+                assert_eq!(sums, [1, 1, 80], "{key}{query}: {results}");
+            }
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
