@@ -88,7 +88,7 @@ impl ShardLeader {
     }
 
     /// Removes what predates the customer's erasure from a write that has times of its own. Moves past records to the
-    /// customer's time zone, makes room for an imported code, and gives a merge the exchange rates.
+    /// customer's time zone, and makes room for an imported code.
     pub(super) fn complete_write(&mut self, op: &mut ShardOp, trust: Trust) {
         let identify = |tenant: &TenantId, customer: &CustomerId| {
             let digest = self.state.share().key.digest(tenant, &customer.0);

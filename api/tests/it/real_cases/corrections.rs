@@ -392,7 +392,10 @@ async fn a_later_export_removes_the_records_of_a_customer_who_has_none_left() {
 
     old.import(json!({"history": Vec::from_iter(removed.iter().map(deleted))})).await;
     let second = export_all_at("2026-06-01T14:00:00Z", [&old, &new]).await;
-    for lines in [&second, &first, &second] {
+    assert!(changes(&new, &second[0]).await);
+    assert_eq!(state(&new).await, state(&old).await);
+
+    for lines in [&first, &second] {
         new.import(json!({"history": lines})).await;
         assert_eq!(state(&new).await, state(&old).await);
     }

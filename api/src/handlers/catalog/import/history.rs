@@ -42,6 +42,8 @@ pub(super) struct Planned {
     pub(super) skipped: usize,
     /// Warnings about the types of those events.
     pub(super) warnings: BTreeSet<String>,
+    /// The number of lines with `empty`. They have no record, but are no repeats.
+    empty_lines: usize,
 }
 
 /// Reads and plans an NDJSON body line by line, so that only one parsed line is in memory at a time. Returns the lines
@@ -94,7 +96,7 @@ pub(super) async fn write(
         bad.into_result()?;
     }
     let written = ctx.handle().import_history(ctx.tenant(), planned.commands, ctx.deadline).await;
-    written.map_err(|error| part_written(error, kind, lines))
+    written.map(|records| records + planned.empty_lines).map_err(|error| part_written(error, kind, lines))
 }
 
 /// The keys of the names that earlier lines had. A history names few entities, many times each.
@@ -176,7 +178,13 @@ impl<'a> Planner<'a> {
             offers: Known(HashMap::new()),
             channels: Known(HashMap::new()),
             first_lines: HashMap::new(),
-            planned: Planned { commands: Vec::new(), under: None, skipped: 0, warnings: BTreeSet::new() },
+            planned: Planned {
+                commands: Vec::new(),
+                under: None,
+                skipped: 0,
+                warnings: BTreeSet::new(),
+                empty_lines: 0,
+            },
         }
     }
 
@@ -321,6 +329,7 @@ impl<'a> Planner<'a> {
             withheld,
         };
         let record = PastRecord::plan(catalog, request, &self.now);
+        self.planned.empty_lines += usize::from(line.empty);
         self.push(CustomerId(line.customer_id.0), record);
         Some(())
     }
