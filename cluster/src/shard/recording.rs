@@ -7,7 +7,7 @@ use proffer_engine::profile::command::measuring::{EventRequest, measure_event, m
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{Leader, ShardOp};
+use proffer_engine::profile::command::{Leader, MergeStep, ShardOp};
 use proffer_engine::profile::ledger::facts::Order;
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
@@ -88,7 +88,7 @@ impl ShardLeader {
     }
 
     /// Removes what predates the customer's erasure from a write that has times of its own. Moves past records to the
-    /// customer's time zone, and makes room for an imported code.
+    /// customer's time zone, makes room for an imported code, and plans the conversions that a merge completes.
     pub(super) fn complete_write(&mut self, op: &mut ShardOp, trust: Trust) {
         let identify = |tenant: &TenantId, customer: &CustomerId| {
             let digest = self.state.share().key.digest(tenant, &customer.0);
@@ -110,6 +110,18 @@ impl ShardLeader {
                 && let Some(profile) = self.overlay.view(&self.state).profile(&id)
             {
                 update.removed.extend(profile.ended_codes(&view.catalog));
+            }
+        } else if let ShardOp::Merge(merge) = op {
+            let (id, _) = identify(&merge.tenant, &merge.customer);
+            let now = self.log_time();
+            let reader = self.overlay.view(&self.state);
+            if let MergeStep::Receive(transfer) = &mut merge.step
+                && let Some(view) = self.context.views.tenant(&id.tenant)
+                && let Some(target) = reader.profile(&id)
+            {
+                let own = view.snapshot.customer_calendar(reader.subject(&id));
+                let frame = own.as_ref().unwrap_or(view.snapshot.calendar()).frame(now);
+                transfer.plan_conversions(&view.catalog, target, &Moment { now, frame });
             }
         } else if let ShardOp::PatchProfile { tenant, customer, patch } = op
             && let Some(at) = patch.as_of

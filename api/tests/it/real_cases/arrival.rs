@@ -128,6 +128,27 @@ async fn orders_count_alike_before_and_after_the_outcome_that_brings_their_unsto
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_filter_reads_the_value_of_a_redeemed_order_before_and_after_a_merge() {
+    let shop = Shop::open().await;
+    let pool = json!({"name": "Sale", "offerId": "a", "kind": "shared", "code": "SALE", "terms": {"percent": 20}});
+    let filters = json!({"combinator": "and", "conditions": [{"field": "value", "operator": "gt", "value": 100}]});
+    let large = json!({"name": "large", "outcomes": ["conversion"], "filters": filters});
+    shop.import(json!({"code-pools": [pool], "behavioral-metrics": [large]})).await;
+
+    let cases = [("ann", "ann", 200), ("ann", "lead", 200), ("cart", "ann", 200), ("ann", "old", 50)];
+    for (number, (redeemer, buyer, value)) in cases.into_iter().enumerate() {
+        let order = number.to_string();
+        let checkout = json!({"customerId": redeemer, "code": "SALE", "cartId": order, "orderId": order});
+        shop.post("redemptions/redeem", checkout).await;
+        shop.report("events", with(purchase(&order, value), json!({"customerId": buyer}))).await;
+    }
+    for from in ["lead", "cart", "old"] {
+        merge(&shop, from).await;
+    }
+    assert_eq!(shop.get("profiles/ann").await["metrics"]["large"], 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_view_adds_its_value_once_to_the_impression_that_a_click_or_a_channel_has_implied() {
     let open = async |mode: &str| {
         let shop = Shop::open().await;

@@ -119,6 +119,7 @@ impl ProfileTransfer {
             merged_before: profile.away().map_or(Timestamp(0), |away| away.merged_before),
             sealed_at: profile.away().map_or(Timestamp(0), |away| away.at),
             arrivals: profile.merges().map_or(&[][..], Merges::arrivals).to_vec(),
+            conversions: Vec::new(),
         }
     }
 
@@ -338,7 +339,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         self.log(&id, RecordBody::Merge(from.clone()));
-        self.merge_facts(&id, profile, &orders);
+        self.merge_facts(&id, profile, &orders, &transfer.conversions);
         self.merge_receipts(profile, &receipts);
         self.follow_links(&id, profile);
 

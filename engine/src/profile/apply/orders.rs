@@ -356,7 +356,13 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Adds the orders of a merged profile, whose counters and outcomes `profile` already includes, and attributes the
     /// outcomes of both again. O(facts of both profiles).
-    pub(super) fn merge_facts(&mut self, id: &ProfileId, profile: &mut Profile, incoming: &FactSet) {
+    pub(super) fn merge_facts(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        incoming: &FactSet,
+        conversions: &[(u64, Candidate)],
+    ) {
         let history = profile.interactions.get_or_insert_default();
         let mut versions = BTreeMap::<u64, Vec<OrderFacts>>::new();
         for order in history.orders.iter().chain(incoming.iter()) {
@@ -377,6 +383,9 @@ impl<L: StateReader> Draft<'_, L> {
         let mut changes = Vec::new();
         for before in versions.into_values() {
             let mut after = before.iter().cloned().reduce(|own, other| own.union(&other)).unwrap_or_default();
+            for (_, conversion) in conversions.iter().filter(|(order, _)| *order == before[0].hash) {
+                after.add_candidate(conversion.clone());
+            }
 
             // One id may have been enrolled, while the other has ordered.
             let report = after.leading_report().filter(|_| !after.is_redemption());

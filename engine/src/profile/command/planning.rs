@@ -11,6 +11,7 @@ use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::cap_window;
 use crate::profile::command::measuring::feeds_of_conversion;
+use crate::profile::command::merge::ProfileTransfer;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Holdouts, Idempotency, Respond, TakeAccount};
 use crate::profile::ledger::facts::{Basis, Candidate, Fact, Message, Order, OrderFacts, OrderReport};
@@ -338,6 +339,27 @@ impl Order {
             plan_conversion(catalog, (profile, escrow), (id, self), (waiting.claim.shown, self.message.amount), at)
         };
         self.candidates = waiting.filter_map(plan).collect();
+    }
+}
+
+impl ProfileTransfer {
+    /// Selects the metrics of each waiting redemption's conversion again, if the merge with `target` completes its order.
+    /// A metric that filters by the value could not be selected without the order's amount.
+    pub fn plan_conversions(&mut self, catalog: &TenantCatalog, target: &Profile, at: &Instant) {
+        let incoming = self.interactions.iter().flat_map(|history| history.orders.iter());
+        let shared = incoming.filter_map(|order| Some(target.order(order.hash)?.union(&order)));
+
+        let mut conversions = Vec::new();
+        for order in shared {
+            let Some(report) = order.leading_report() else { continue };
+            for waiting in order.candidates.iter().filter(|waiting| waiting.is_redemption()) {
+                let feeds = feeds_of_conversion(catalog, waiting.claim.shown, report.message.amount, at);
+                if feeds != waiting.feeds {
+                    conversions.push((order.hash, Candidate { feeds, ..waiting.clone() }));
+                }
+            }
+        }
+        self.conversions = conversions;
     }
 }
 
