@@ -340,6 +340,15 @@ fn totals_for_a_generation_keep_their_bytes() {
 }
 
 #[test]
+fn what_a_merged_id_remembers_keeps_its_bytes() {
+    let left = crate::profile::command::LeftBehind { opt_outs: Vec::new(), orders: vec![(3, Timestamp(5))] };
+    assert_eq!(encode(&MergeStep::Remember(left)), [11, 0, 1, 3, 10]);
+
+    let moved = crate::profile::state::merges::MovedOrder { hash: 3, until: Timestamp(5), person: 7 };
+    assert_eq!(encode(&moved), [3, 10, 7]);
+}
+
+#[test]
 fn a_forwarded_key_keeps_its_bytes() {
     let call = Forward {
         tenant: TenantId::new("acme"),
@@ -529,7 +538,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         }
         let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
         let id = ProfileId { tenant: TenantId::new("acme"), customer: ann.clone() };
-        assert_eq!(encode(state.profile(&id).unwrap().merges().unwrap()), [b"\x01", bytes, b"\0\0\0\0"].concat());
+        assert_eq!(encode(state.profile(&id).unwrap().merges().unwrap()), [b"\x01", bytes, b"\0\0\0\0\0"].concat());
         let restored = ShardState::decode_chunks(&pieces).unwrap();
         assert_eq!((restored.hash(), restored.is_merging()), (state.hash(), state.is_merging()));
         assert_eq!(restored.profile(&id), state.profile(&id));
@@ -548,7 +557,7 @@ fn inconsistent_metrics_experiments_and_merges_do_not_decode() {
     let without_windows = decode::<Experiments>("a participation", &[1, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     assert!(without_windows.unwrap_err().to_string().contains("inconsistent"));
     assert!(
-        decode::<Merges>("neither source nor target", &[1, 0, 0, 0, 0, 0, 0, 0])
+        decode::<Merges>("neither source nor target", &[1, 0, 0, 0, 0, 0, 0, 0, 0])
             .unwrap_err()
             .to_string()
             .contains("contradict")
