@@ -485,3 +485,23 @@ async fn a_repeat_of_a_moved_order_keeps_its_exchange_rate() {
         assert_eq!(metrics(&new).await["spent"], 50, "{rate}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_without_an_id_counts_once_as_an_outcome_and_as_a_refund_event() {
+    for (is_event_first, of_event, expected) in [(true, -30, 70), (false, -30, 70), (false, -20, 50)] {
+        let shop = shop(json!([])).await;
+        shop.post("behavioral-metrics", json!({"name": "refunds", "events": ["refund"]})).await;
+        shop.report("respond", outcome("1", 100)).await;
+        shop.report("events", event("1", 100)).await;
+
+        let mut refunds =
+            [("respond", outcome("1", -30)), ("events", with(event("1", of_event), json!({"type": "refund"})))];
+        refunds.rotate_left(usize::from(is_event_first));
+        for (route, refund) in refunds {
+            shop.report(route, refund).await;
+        }
+
+        assert_eq!(metrics(&shop).await, json!({"most": expected, "refunds": 1, "spent": expected}));
+        assert_eq!(shop.get("reports").await["items"][0]["revenue"], expected);
+    }
+}

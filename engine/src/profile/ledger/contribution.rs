@@ -195,6 +195,13 @@ pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
     counts
 }
 
+impl Fact {
+    /// Returns true for a refund that only its message's key identifies.
+    fn lacks_refund_id(&self) -> bool {
+        matches!(self.message.refund, Some(RefundId::Key(_)))
+    }
+}
+
 impl Contribution {
     fn add_purchase<'a>(
         &mut self,
@@ -264,13 +271,18 @@ impl<'a> Balance<'a> {
         let total = self.amount.unwrap_or_default();
         let mut by_way = BTreeMap::new();
         let mut distinct = 0_i64;
-        for &refund in refunds.iter().filter(|refund| !refund.message.is_copy) {
+
+        // Of two copies, the first one counts. That must be the event, because a metric may count its type.
+        let mut sorted: Vec<_> =
+            refunds.iter().map(|&refund| (refund, self.repeats_outcome(refund, refunds))).collect();
+        sorted.sort_dyn_by_key(|(_, repeats_outcome)| !repeats_outcome);
+
+        for (refund, repeats_outcome) in sorted.into_iter().filter(|(refund, _)| !refund.message.is_copy) {
             let is_outranked =
                 refunds.iter().any(|other| other.source > refund.source && other.refund_id() == refund.refund_id());
             let Some(asked) = self.requested(refund).ok().filter(|_| self.stands && !is_outranked) else { continue };
 
-            let may_be_copy = matches!(refund.message.refund, Some(RefundId::Key(_)))
-                && self.reports.iter().any(|report| report.way() == refund.way());
+            let may_be_copy = repeats_outcome || refund.lacks_refund_id() && self.has_way_of(refund);
             let sum = if may_be_copy { by_way.entry(refund.way()).or_insert(0_i64) } else { &mut distinct };
             *sum = sum.saturating_add(asked.0);
 
@@ -286,6 +298,26 @@ impl<'a> Balance<'a> {
             self.left = left;
             self.stands = left.0 > 0;
         }
+    }
+
+    fn has_way_of(&self, refund: &Fact) -> bool {
+        self.reports.iter().any(|report| report.way() == refund.way())
+    }
+
+    /// Returns true for an event of a type such as `refund` that has the amount of an outcome's refund, if the shop has
+    /// reported the order as an event too. Neither refund may have a `refundId`.
+    fn repeats_outcome(&self, event: &Fact, refunds: &[&Fact]) -> bool {
+        let is_equal_outcome = |other: &&Fact| {
+            other.claim.is_some()
+                && other.lacks_refund_id()
+                && self.has_way_of(other)
+                && self.requested(other) == self.requested(event)
+        };
+        event.claim.is_none()
+            && event.lacks_refund_id()
+            && !self.has_way_of(event)
+            && self.reports.iter().any(|report| report.claim.is_none())
+            && refunds.iter().any(is_equal_outcome)
     }
 
     /// Returns true if a server or an import has reported the order. Anybody may have invented the other orders.
@@ -325,6 +357,14 @@ impl<'a> Balance<'a> {
         let outcomes = self.reports.iter().copied().filter(|report| report.is_outcome());
         let is_confirmed = self.is_confirmed();
         let trusted = outcomes.filter(|report| !(is_confirmed && report.source.is_page()));
+
+        // A server's purchase is in the server's rows, from which an admin could not drop a page's value.
+        let is_servers = is_confirmed && trusted.clone().next().is_some();
+        let has_only_page_values =
+            self.reports.iter().all(|report| report.source.is_page() || report.message.amount.is_none());
+        if is_servers && has_only_page_values {
+            return Micros(0);
+        }
         trusted_amount(trusted).map_or(total, |amount| amount.value.min(total))
     }
 

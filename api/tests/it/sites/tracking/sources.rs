@@ -336,3 +336,23 @@ async fn uplift_and_experiments_agree_on_who_has_converted_whichever_days_are_dr
         assert_eq!(uplift["overall"]["treatment"]["converted"], results["arms"]["treatment"]["converted"], "{days}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_page_puts_no_revenue_into_the_row_of_a_server_that_sent_no_total() {
+    for is_page_first in [true, false] {
+        let shop = Shop::tracking(json!([])).await;
+        let token = shop.token("Web", json!({})).await;
+        shop.show_bike(json!({"customer": token})).await;
+
+        for is_page in [is_page_first, !is_page_first] {
+            let without_total = track("ann", "Order Completed", json!({"order_id": "1", "promotion_id": "Bike"}));
+            let answer = match is_page {
+                true => shop.as_page(&[order(&token, "1", 20)]).await,
+                false => shop.as_server(&[without_total]).await,
+            };
+            assert_eq!(answer, ALL_ACCEPTED);
+        }
+        assert_eq!(shop.rows("source=server", &["conversions", "revenue"]).await, json!([[1, 0]]));
+        assert_eq!(shop.rows("", &["conversions", "revenue"]).await, json!([[1, 0]]));
+    }
+}
