@@ -229,7 +229,9 @@ impl<L: StateReader> Draft<'_, L> {
                     self.forget_link(&id, &mut profile, orders);
                 }
             }
-            MergeStep::Suppress { person, opt_outs, orders } => self.suppress(&mut profile, person, opt_outs, orders),
+            MergeStep::Suppress { person, opt_outs, orders } => {
+                self.suppress(&id, &mut profile, person, opt_outs, orders)
+            }
             MergeStep::Redirect { from, into } if left_by == Some(merge.merge) => {
                 self.redirect(&id, &mut profile, from, into)
             }
@@ -406,7 +408,10 @@ impl<L: StateReader> Draft<'_, L> {
         match profile.check_active(self.now()) {
             Ok(()) => profile.interactions.get_or_insert_default().merges.change(|known| known.away = None),
             Err(Refusal::Moving) => {}
-            Err(_) => *profile = profile.to_suppression(orders),
+            Err(_) => {
+                self.forget_moved_orders(id, profile);
+                *profile = profile.to_suppression(orders);
+            }
         }
     }
 
@@ -422,9 +427,17 @@ impl<L: StateReader> Draft<'_, L> {
         });
     }
 
-    fn suppress(&self, profile: &mut Profile, person: &CustomerId, opt_outs: &[OptOut], orders: &[ErasedOrder]) {
+    fn suppress(
+        &self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        person: &CustomerId,
+        opt_outs: &[OptOut],
+        orders: &[ErasedOrder],
+    ) {
         let state = profile.check_active(self.now());
         if profile.is_empty() || state == Err(Refusal::Moved { into: person.clone() }) {
+            self.forget_moved_orders(id, profile);
             let replaced = std::mem::replace(profile, Profile::suppression(opt_outs, orders));
             profile.keep_links_of(&replaced);
         } else if state.is_ok() {

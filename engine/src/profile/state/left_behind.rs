@@ -48,6 +48,13 @@ impl<L: StateReader> Draft<'_, L> {
         profile.check_order_is_own(&order.id, (&id.tenant, &self.reader().share().key), self.trust == Trust::Key)
     }
 
+    /// Drops the orders that the id's person has, because that person is erased. Their suppression takes over.
+    pub(crate) fn forget_moved_orders(&self, id: &ProfileId, profile: &mut Profile) {
+        let Some(person) = profile.away().map(|away| self.digest_of_person(&id.tenant, &away.into)) else { return };
+        let merges = &mut profile.interactions.get_or_insert_default().merges;
+        merges.change(|known| known.moved_orders.retain(|order| order.person != person));
+    }
+
     /// Notes what a call under a linked id is about to store in the person's profile.
     ///
     /// # Errors
