@@ -499,12 +499,12 @@ impl Visit {
 /// must also match after an export to another cluster.
 pub(super) fn visitor_profile(visitor_key: &str, id: &str) -> CustomerId {
     if id.len() <= VISITOR_ID_BYTES_MAX && !id.starts_with(CustomerToken::PREFIX) {
-        return CustomerId::new(&[VISITOR, visitor_key, ":", id].concat());
+        return CustomerId::new([VISITOR, visitor_key, ":", id].concat());
     }
 
     let hash = Sha256::digest(id);
     let digits: String = hash[..VISITOR_HASH_BYTES].iter().map(|byte| format!("{byte:02x}")).collect();
-    CustomerId::new(&[VISITOR, visitor_key, ":", &digits].concat())
+    CustomerId::new([VISITOR, visitor_key, ":", &digits].concat())
 }
 
 /// Returns the 403 problem for a bot that tries to change a profile.
