@@ -1139,6 +1139,15 @@ class EligibilityInput(TypedDict):
     requiredSegments: NotRequired[list[str] | None]
 
 
+class EmptyHistory(TypedDict):
+    customerId: str
+    empty: bool
+    exportPosition: str
+    exportedAt: str
+    exportedBy: str
+    timestamp: str
+
+
 class Ends(TypedDict):
     lower: float
     upper: float
@@ -2024,6 +2033,7 @@ class NotCounted(TypedDict):
     ignored: int
     overCap: int
     repeat: int
+    unproven: int
 
 
 class Objectives(TypedDict):
@@ -4669,6 +4679,7 @@ class LearnedOffer(TypedDict):
 class ListedProfile(TypedDict):
     attributes: dict[str, Any]
     customerId: str
+    emptyHistories: NotRequired[list[EmptyHistory]]
     history: NotRequired[list[ListedRecord]]
     rows: dict[str, dict[str, Any]]
     segments: list[str]

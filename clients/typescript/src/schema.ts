@@ -4353,6 +4353,14 @@ export interface components {
             /** @default [] */
             requiredSegments?: string[] | null;
         };
+        EmptyHistory: {
+            customerId: string;
+            empty: boolean;
+            exportPosition: string;
+            exportedAt: string;
+            exportedBy: string;
+            timestamp: string;
+        };
         Ends: {
             lower: number;
             upper: number;
@@ -5275,6 +5283,7 @@ export interface components {
         ListedProfile: {
             attributes: Record<string, unknown>;
             customerId: string;
+            emptyHistories?: components["schemas"]["EmptyHistory"][];
             history?: components["schemas"]["ListedRecord"][];
             rows: {
                 [key: string]: Record<string, unknown>;
@@ -5640,6 +5649,7 @@ export interface components {
             ignored: number;
             overCap: number;
             repeat: number;
+            unproven: number;
         };
         Objectives: {
             /** @default 0 */
