@@ -394,9 +394,34 @@ impl<K: TableKey, T> Table<K, T> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+    use std::ops::{Bound, RangeBounds};
+
     use super::*;
     use crate::keys::Revision;
     use crate::time::Timestamp;
+
+    /// A range of one key that counts how often its start is read.
+    struct CountingRange<'a>(u32, &'a Cell<usize>);
+
+    impl RangeBounds<u32> for CountingRange<'_> {
+        fn start_bound(&self) -> Bound<&u32> {
+            self.1.set(self.1.get() + 1);
+            Bound::Included(&self.0)
+        }
+
+        fn end_bound(&self) -> Bound<&u32> {
+            Bound::Included(&self.0)
+        }
+    }
+
+    #[test]
+    fn a_search_by_range_skips_the_keys_before_it() {
+        let set: SharedSet<u32> = (0..100_000).collect();
+        let reads = Cell::new(0);
+        assert_eq!(set.range(CountingRange(90_000, &reads)).count(), 1);
+        assert!(reads.get() < 200, "{}", reads.get());
+    }
 
     #[test]
     fn an_id_that_has_returned_survives_a_rebuild_and_a_rewind() {
