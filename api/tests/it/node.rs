@@ -275,7 +275,8 @@ impl Node {
         let reply = self.call(method, path, body).await;
         assert!(
             reply.status.is_success(),
-            "{method} {path} {body}: {reply:?} {}",
+            "{method} {path} {body}: {} {}",
+            reply.status,
             String::from_utf8_lossy(&reply.bytes)
         );
         if reply.bytes.is_empty() { Value::Null } else { reply.json() }
