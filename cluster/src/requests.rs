@@ -26,7 +26,7 @@ use proffer_engine::profile::slots::{SLOTS, Slot};
 use proffer_engine::profile::state::codes::PersonalCode;
 use proffer_engine::profile::state::pages::PageKey;
 use proffer_engine::profile::state::suppression::ErasedOrder;
-use proffer_engine::profile::state::{Exposure, InteractionHistory};
+use proffer_engine::profile::state::{Exposure, InteractionHistory, Profile};
 use proffer_engine::profile::tallies::evidence_rules::Provenance;
 use proffer_engine::profile::tallies::experiment_tally::PhasedTally;
 use proffer_engine::profile::tallies::receptions::FeatureBins;
@@ -464,6 +464,12 @@ pub struct ProfileView {
 }
 
 impl ProfileView {
+    /// Returns a profile with only the customer's impressions and interactions, to ask it for counts. O(history).
+    pub fn history(&self) -> Profile {
+        let exposures = self.exposures.as_slice().into();
+        Profile { exposures, interactions: self.interactions.clone(), ..Profile::default() }
+    }
+
     /// Returns the customer's impressions, oldest first, each with the value that it was reported with.
     pub fn impressions(&self) -> impl Iterator<Item = (&Exposure, Option<Micros>)> {
         let values = self.interactions.iter().flat_map(|history| history.values_of(&self.exposures));

@@ -70,7 +70,8 @@ key! {
 }
 
 impl OfferKey {
-    /// The key that means "no offer", in the record of an ignored order. No real offer has this key.
+    /// The key that means "no offer", in the record of an ignored order, or in an imported impression of a deleted offer.
+    /// No real offer has this key.
     pub const NONE: OfferKey = OfferKey(u32::MAX);
 }
 

@@ -1116,7 +1116,6 @@ DroppedDaysInput = TypedDict(
 
 class Earlier(TypedDict):
     counts: list[Count]
-    othersAtMost: int
     until: str
 
 
@@ -1771,25 +1770,19 @@ class ListedCode(TypedDict):
     state: str
 
 
-class ListedRecord(TypedDict):
+class ListedSummary(TypedDict):
+    cap: NotRequired[str | None]
+    categoryId: NotRequired[str | None]
     channel: NotRequired[str | None]
-    convertedValue: NotRequired[float | None]
+    count: int
     creativeId: NotRequired[str | None]
-    currency: NotRequired[str | None]
-    exportPosition: str
-    exportedAt: str
-    exportedBy: str
-    id: NotRequired[str | None]
+    max: NotRequired[float | None]
+    metric: NotRequired[str | None]
+    min: NotRequired[float | None]
     offerId: NotRequired[str | None]
-    orderId: NotRequired[str | None]
-    outcome: NotRequired[str | None]
     placementId: NotRequired[str | None]
-    properties: NotRequired[dict[str, Any] | None]
-    refundId: NotRequired[str | None]
-    timestamp: str
-    type: NotRequired[str | None]
-    value: NotRequired[float | None]
-    withheld: NotRequired[bool]
+    property: NotRequired[str | None]
+    sum: NotRequired[float | None]
 
 
 class ListedTrace(TypedDict):
@@ -4676,14 +4669,27 @@ class LearnedOffer(TypedDict):
     weights: LearnedWeights
 
 
-class ListedProfile(TypedDict):
-    attributes: dict[str, Any]
-    customerId: str
-    emptyHistories: NotRequired[list[EmptyHistory]]
-    history: NotRequired[list[ListedRecord]]
-    rows: dict[str, dict[str, Any]]
-    segments: list[str]
-    visitor: bool
+class ListedRecord(TypedDict):
+    categoryId: NotRequired[str | None]
+    channel: NotRequired[str | None]
+    convertedValue: NotRequired[float | None]
+    creativeId: NotRequired[str | None]
+    currency: NotRequired[str | None]
+    exportPosition: str
+    exportedAt: str
+    exportedBy: str
+    id: NotRequired[str | None]
+    offerId: NotRequired[str | None]
+    orderId: NotRequired[str | None]
+    outcome: NotRequired[str | None]
+    placementId: NotRequired[str | None]
+    properties: NotRequired[dict[str, Any] | None]
+    refundId: NotRequired[str | None]
+    summary: NotRequired[ListedSummary | None]
+    timestamp: str
+    type: NotRequired[str | None]
+    value: NotRequired[float | None]
+    withheld: NotRequired[bool]
 
 
 class LogisticRegressionAlgorithmModelInput(TypedDict):
@@ -5058,12 +5064,6 @@ class Problem(TypedDict):
     status: int
     title: str
     type: str
-
-
-class ProfilePage(TypedDict):
-    items: list[ListedProfile]
-    nextCursor: str | None
-    readAt: str
 
 
 class PropensityThresholdAudienceRule(TypedDict):
@@ -5899,6 +5899,16 @@ class Learned(TypedDict):
     shown: int
 
 
+class ListedProfile(TypedDict):
+    attributes: dict[str, Any]
+    customerId: str
+    emptyHistories: NotRequired[list[EmptyHistory]]
+    history: NotRequired[list[ListedRecord]]
+    rows: dict[str, dict[str, Any]]
+    segments: list[str]
+    visitor: bool
+
+
 class Meta(TypedDict):
     afterContactPolicy: int
     afterQualification: int
@@ -6031,6 +6041,12 @@ class OnlineLearnerAlgorithmModelInput(TypedDict):
     modelType: Literal["online_learner"]
     name: str
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class ProfilePage(TypedDict):
+    items: list[ListedProfile]
+    nextCursor: str | None
+    readAt: str
 
 
 QualificationRule: TypeAlias = (

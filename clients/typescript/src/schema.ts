@@ -4330,7 +4330,6 @@ export interface components {
         };
         Earlier: {
             counts: components["schemas"]["Count"][];
-            othersAtMost: number;
             until: string;
         };
         EffectPage: {
@@ -5292,6 +5291,7 @@ export interface components {
             visitor: boolean;
         };
         ListedRecord: {
+            categoryId?: string | null;
             channel?: string | null;
             convertedValue?: number | null;
             creativeId?: string | null;
@@ -5306,10 +5306,25 @@ export interface components {
             placementId?: string | null;
             properties?: Record<string, unknown> | null;
             refundId?: string | null;
+            summary?: components["schemas"]["ListedSummary"] | null;
             timestamp: string;
             type?: string | null;
             value?: number | null;
             withheld?: boolean;
+        };
+        ListedSummary: {
+            cap?: string | null;
+            categoryId?: string | null;
+            channel?: string | null;
+            count: number;
+            creativeId?: string | null;
+            max?: number | null;
+            metric?: string | null;
+            min?: number | null;
+            offerId?: string | null;
+            placementId?: string | null;
+            property?: string | null;
+            sum?: number | null;
         };
         ListedTrace: {
             activities: (string | null)[];
@@ -12265,6 +12280,7 @@ export interface operations {
             query?: {
                 cursor?: string;
                 history?: boolean;
+                customerId?: string;
             };
             header?: never;
             path?: never;

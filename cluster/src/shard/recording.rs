@@ -5,9 +5,9 @@ use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
 use proffer_engine::profile::command::patch::ProfilePatch;
-use proffer_engine::profile::command::planning::{self, plan_respond};
+use proffer_engine::profile::command::planning::{self, Plan, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{Leader, MergeStep, ShardOp};
+use proffer_engine::profile::command::{Leader, ShardCommand, ShardOp};
 use proffer_engine::profile::ledger::facts::Order;
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
@@ -22,6 +22,7 @@ use crate::shard::leader::{ShardLeader, Step};
 use crate::shard::plan::guarded;
 use crate::shard::retry::{idempotency, stored_key};
 use crate::types::error::Error;
+use crate::types::limits::COMMAND_PLANS_MAX;
 
 /// Returns true if the customer, whose id has the keyed hash `digest`, was erased after `at`. `reader` may be ahead of `state`.
 pub(super) fn was_erased_after(
@@ -88,7 +89,7 @@ impl ShardLeader {
     }
 
     /// Removes what predates the customer's erasure from a write that has times of its own. Moves past records to the
-    /// customer's time zone, makes room for an imported code, and plans the conversions that a merge completes.
+    /// customer's time zone, and makes room for an imported code.
     pub(super) fn complete_write(&mut self, op: &mut ShardOp, trust: Trust) {
         let identify = |tenant: &TenantId, customer: &CustomerId| {
             let digest = self.state.share().key.digest(tenant, &customer.0);
@@ -111,18 +112,6 @@ impl ShardLeader {
             {
                 update.removed.extend(profile.ended_codes(&view.catalog));
             }
-        } else if let ShardOp::Merge(merge) = op {
-            let (id, _) = identify(&merge.tenant, &merge.customer);
-            let now = self.log_time();
-            let reader = self.overlay.view(&self.state);
-            if let MergeStep::Receive(transfer) = &mut merge.step
-                && let Some(view) = self.context.views.tenant(&id.tenant)
-                && let Some(target) = reader.profile(&id)
-            {
-                let own = view.snapshot.customer_calendar(reader.subject(&id));
-                let frame = own.as_ref().unwrap_or(view.snapshot.calendar()).frame(now);
-                transfer.plan_conversions(&view.catalog, target, &Moment { now, frame });
-            }
         } else if let ShardOp::PatchProfile { tenant, customer, patch } = op
             && let Some(at) = patch.as_of
             && let (id, digest) = identify(tenant, customer)
@@ -130,6 +119,28 @@ impl ShardLeader {
         {
             **patch = ProfilePatch::default();
         }
+    }
+
+    /// Gives a command the present plans in place of the `assumed` ones that have changed. Returns true if any have.
+    pub(super) fn renew_plans(&self, command: &mut ShardCommand, assumed: &[Plan], view: &TenantView) -> bool {
+        let Some((tenant, customer)) = command.op.customer().filter(|_| !assumed.is_empty()) else { return false };
+        let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
+        let reader = self.overlay.view(&self.state);
+        let subject = reader.subject(&id);
+        let escrow = reader.escrow(view.number);
+
+        let own = view.snapshot.customer_calendar(subject);
+        let frame = own.as_ref().unwrap_or(view.snapshot.calendar()).frame(command.now);
+        let at = Moment { now: command.now, frame };
+
+        let plans = &mut command.caller.plans;
+        let known = plans.len();
+        for plan in assumed.iter().filter_map(|plan| plan.renewed(&view.catalog, (subject.profile, &escrow), &at)) {
+            if plans.len() < COMMAND_PLANS_MAX && !plans.contains(&plan) {
+                plans.push(plan);
+            }
+        }
+        plans.len() > known
     }
 
     /// Returns true if the customer was erased after the outcome's decision, or else after the outcome's own time.
@@ -171,7 +182,6 @@ impl ShardLeader {
         let complete = |order: Option<&mut Order>| {
             if let Some(order) = order {
                 order.is_excess = provenance.is_excess;
-                order.plan_candidates(&view.catalog, (&id, subject.profile), &escrow, &at);
             }
         };
 

@@ -24,8 +24,8 @@ use crate::catalog::write::codes::StagedCodes;
 use crate::catalog::write::model_files::ModelFiles;
 use crate::catalog::write::restarts::DroppedCount;
 use crate::keys::{
-    ActivityKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, PolicyKey, PoolKey, Revision,
-    RuleKey, SchemaKey, SiteRowKey,
+    ActivityKey, CategoryKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, PolicyKey, PoolKey,
+    Revision, RuleKey, SchemaKey, SiteRowKey,
 };
 use crate::model::activity::Activity;
 use crate::model::algorithm::AlgorithmModel;
@@ -226,6 +226,11 @@ impl TenantCatalog {
     /// frequency caps and the cap of its personal codes.
     pub fn caps(&self, offer: OfferKey) -> &[CapDefinition] {
         self.caps.get(offer).map_or(&[], |caps| caps)
+    }
+
+    /// Returns the category of an offer; `None` if it has none, or does not exist.
+    pub fn category_of(&self, offer: OfferKey) -> Option<CategoryKey> {
+        self.categories().key_of(&self.offers().get(offer)?.body.category_id.as_ref()?.0)
     }
 
     /// Returns the published versions of a flow, oldest first.

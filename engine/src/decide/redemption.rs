@@ -265,7 +265,7 @@ impl Situation<'_> {
             let purchase = profile.and_then(|profile| profile.order(Order::hash_of(&order.id, None)));
             let amount = purchase.and_then(|purchase| purchase.balance().amount);
             let conversion = plan_conversion(catalog, (profile, self.escrow), (&id, order), (shown, amount), at);
-            order.candidates.extend(conversion);
+            order.conversion = conversion.map(Box::new);
         }
         respond
     }

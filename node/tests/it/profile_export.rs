@@ -42,7 +42,8 @@ async fn crowd(count: usize, padding: usize) -> Shop {
 /// If `between` returns false, the proxy breaks that answer off.
 async fn export_with(shop: &Shop, between: impl AsyncFnOnce() -> bool) -> Result<String, String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let command = format!("proffer export profiles out --url http://{}", listener.local_addr().expect("an address"));
+    let address = listener.local_addr().expect("an address");
+    let command = format!("proffer export profiles out --history --url http://{address}");
     let mut between = Some(between);
     let proxy = async {
         loop {
@@ -163,9 +164,16 @@ async fn a_merge_into_a_customer_who_was_already_read_loses_nothing() {
     let second = insist(async || client.get(&path).await).await;
     let [into, from] = [&first, &second].map(|page| page["items"][0]["customerId"].as_str().unwrap());
     client.put(&format!("/profiles/{from}"), &json!({"attributes": {"moved": true}})).await.unwrap();
+
+    let metric = json!({"name": "spent", "aggregation": "sum", "events": ["buy"]});
+    let purchase = |id, value| json!({"customerId": id, "timestamp": "2026-01-01", "type": "buy", "value": value});
+    let past = json!({"behavioral-metrics": [metric], "history": [purchase(into, 5), purchase(from, 80)]});
+    client.post("/import?wait=all", &past).await.unwrap();
+
     let merge = async || client.post(&format!("/profiles/{into}/merge"), &json!({"from": from})).await.is_ok();
     export_with(&shop, merge).await.unwrap();
-    assert_eq!(copy_of(&shop).profile(into).await["attributes"]["moved"], true);
+    let copy = copy_of(&shop).profile(into).await;
+    assert_eq!([&copy["attributes"]["moved"], &copy["metrics"]["spent"]], [&json!(true), &json!(85)]);
 }
 
 #[tokio::test]

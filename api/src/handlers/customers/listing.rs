@@ -7,20 +7,24 @@ use futures_util::future::try_join_all;
 use proffer_cluster::requests::{Found, Listing, ProfileView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
-use proffer_engine::keys::{CustomerId, Micros};
+use proffer_engine::catalog::outcomes::IMPRESSION;
+use proffer_engine::keys::{CategoryKey, CustomerId, Micros, OfferKey};
+use proffer_engine::profile::command::summary::{CapOwners, summaries};
 use proffer_engine::profile::ledger::event_log::EventBody;
 use proffer_engine::profile::ledger::facts::{Fact, Message, RefundId};
 use proffer_engine::profile::ledger::readings::ExportPosition;
+use proffer_engine::profile::state::view::Instant;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::customers::export::frame_of;
 use crate::handlers::customers::profiles::{Rows, Values, rows};
 use crate::limits::{LISTED_BYTES_MAX, PROFILES_READ_AT_ONCE};
 use crate::problem::Problem;
 use crate::response::json_ok;
+use crate::wire::history::summary::ListedSummary;
 use crate::wire::history::write_position;
 use crate::wire::value::Number;
 
@@ -46,7 +50,7 @@ struct ListedProfile<'a> {
     attributes: Values<'a>,
     segments: &'a [Arc<str>],
     rows: Rows<'a>,
-    /// With `history=true`: the impressions and outcomes of offers that still exist, and all events, orders and refunds.
+    /// With `history=true`: all impressions, events, orders and refunds, the outcomes of offers that still exist, and summaries.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     history: Vec<ListedRecord<'a>>,
     /// With `history=true`: a line for the customer if it has no history, and one for each id that was merged into it.
@@ -85,6 +89,9 @@ struct ListedRecord<'a> {
     exported_at: &'a str,
     /// The place of the record among those of its profile, by which an import tells a filtered file from a complete one.
     export_position: String,
+    /// Present if the offer is deleted, or has moved to another category since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    category_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     creative_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -109,6 +116,9 @@ struct ListedRecord<'a> {
     /// True if a holdout kept the outcome's offer from the customer. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     withheld: bool,
+    /// In place of a record: a total that the records do not explain, because some have aged or have lost their offer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    summary: Option<ListedSummary<'a>>,
 }
 
 /// The properties of an event, by name.
@@ -131,14 +141,22 @@ pub(crate) fn exporter_id(ctx: &RequestContext) -> String {
 
 /// Returns the impressions, outcomes, events, orders and refunds of a profile.
 fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &'a str) -> Vec<ListedRecord<'a>> {
-    let record = |at, outcome, offer| {
+    let record = |at, outcome, offer, category| {
         let outcome = Some(catalog.outcomes().word(outcome)?);
-        let offer_id = Some(catalog.offers().id_of(offer)?);
-        Some(ListedRecord { timestamp: iso(at), outcome, offer_id, exported_by, ..ListedRecord::default() })
+        let offer_id = catalog.offers().id_of(offer);
+        let category_id = former_category(catalog, offer, category);
+        Some(ListedRecord {
+            timestamp: iso(at),
+            outcome,
+            offer_id,
+            category_id,
+            exported_by,
+            ..ListedRecord::default()
+        })
     };
 
     let impressions = profile.impressions().filter_map(|(seen, value)| {
-        let record = record(seen.at(), IMPRESSION, seen.offer)?;
+        let record = record(seen.at(), IMPRESSION, seen.offer, seen.category())?;
         let creative =
             catalog.creatives().get(seen.creative).filter(|row| Some(&*row.body.offer_id.0) == record.offer_id);
         let channel = catalog.channels().id_of(seen.channel);
@@ -148,9 +166,8 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
     });
 
     let outcomes = profile.interactions.iter().flat_map(|history| &history.outcomes);
-    let counted = outcomes.filter(|of| !of.repeat && !of.has_order && ![IMPRESSION, OPT_OUT].contains(&of.outcome));
-    let outcomes = counted.filter_map(|of| {
-        let record = record(of.at, of.outcome, of.offer)?;
+    let outcomes = outcomes.filter(|of| of.is_exported()).filter_map(|of| {
+        let record = record(of.at, of.outcome, of.offer, of.category).filter(|record| record.offer_id.is_some())?;
         let channel = catalog.channels().id_of(of.channel);
         let placement_id = catalog.placements().id_of(of.placement);
         let value = of.value.map(|amount| money(amount.value));
@@ -177,6 +194,22 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
     of_orders.into_iter().chain(events).chain(impressions).chain(outcomes).collect()
 }
 
+/// Returns the lines for the counts that the profile's records do not explain.
+fn summary_lines<'a>(
+    found: &'a Found,
+    profile: &ProfileView,
+    export: &'a Export,
+    now: Timestamp,
+) -> Vec<ListedRecord<'a>> {
+    let catalog = &found.view.catalog;
+    let at = Instant { now, frame: frame_of(catalog, profile, now) };
+    let line = |(at, summary)| {
+        let summary = Some(ListedSummary::of(catalog, summary)?);
+        Some(ListedRecord { timestamp: iso(at), exported_by: &export.by, summary, ..ListedRecord::default() })
+    };
+    summaries((catalog, &export.cap_owners), &profile.history(), &at).into_iter().filter_map(line).collect()
+}
+
 /// Numbers the records of a profile, kind by kind. The profile has all of its records from the time `since` on.
 fn set_positions(history: &mut [ListedRecord<'_>], since: Timestamp) {
     let total = history.len() as u32;
@@ -193,6 +226,11 @@ fn set_positions(history: &mut [ListedRecord<'_>], since: Timestamp) {
             history[index].export_position = write_position(&ExportPosition { line, kind: kind.clone(), total, since });
         }
     }
+}
+
+/// Returns the id of a record's category, unless its offer still has that category.
+fn former_category(catalog: &TenantCatalog, offer: OfferKey, category: Option<CategoryKey>) -> Option<&str> {
+    catalog.categories().id_of(category.filter(|own| catalog.category_of(offer) != Some(*own))?)
 }
 
 fn money(micros: Micros) -> Number {
@@ -231,6 +269,7 @@ fn line_of(catalog: &TenantCatalog, fact: Fact, number: usize) -> ListedRecord<'
     ListedRecord {
         outcome,
         event_type: line.event_type.filter(|_| outcome.is_none()),
+        category_id: claim.and_then(|claim| former_category(catalog, claim.shown.offer, claim.shown.category)),
         placement_id: claim.and_then(|claim| catalog.placements().id_of(claim.shown.placement)),
         refund_id,
         id,
@@ -239,10 +278,11 @@ fn line_of(catalog: &TenantCatalog, fact: Fact, number: usize) -> ListedRecord<'
     }
 }
 
-/// The `exportedBy` and the `exportedAt` of a page's history.
+/// The `exportedBy` and the `exportedAt` of a page's history, and the caps that it may summarize.
 struct Export {
     by: String,
     at: String,
+    cap_owners: CapOwners,
 }
 
 impl Export {
@@ -261,13 +301,14 @@ impl Export {
 impl<'a> ListedProfile<'a> {
     /// Returns `None` if the profile was deleted after its id was listed.
     fn of(found: &'a Found, export: Option<&'a Export>, now: Timestamp) -> Option<Self> {
-        let profile = found.profile.as_ref()?;
+        let profile = found.profile.as_ref().filter(|_| found.exists())?;
         let since = now.plus_ms(-found.view.catalog.quotas().history_ms());
 
         let mut records = Vec::new();
         let mut empty_histories = Vec::new();
         if let Some(export) = export {
             records = history(&found.view.catalog, profile, &export.by);
+            records.extend(summary_lines(found, profile, export, now));
             records.iter_mut().for_each(|record| record.exported_at = &export.at);
             set_positions(&mut records, since);
 
@@ -303,7 +344,7 @@ fn hash_of(customer: &CustomerId) -> u64 {
     xxh3_64(customer.0.as_bytes())
 }
 
-/// `GET /profiles?cursor&history`: lists a page of all profiles. The cursor names hash slots, so it stays valid while shards split.
+/// `GET /profiles?cursor&history&customerId`: lists a page of all profiles. The cursor names hash slots, so it stays valid while shards split.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let handle = ctx.handle();
     let tenant = ctx.tenant();
@@ -313,8 +354,15 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         cursor.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
 
     let read_at = iso(handle.time()?);
-    let export = has_history.then(|| Export { by: exporter_id(&ctx), at: read_at.clone() });
-    let (customers, next) = handle.customers(tenant, None, true, at, ctx.deadline).await?;
+    let export = has_history.then(|| Export {
+        by: exporter_id(&ctx),
+        at: read_at.clone(),
+        cap_owners: CapOwners::of(&ctx.view.catalog),
+    });
+    let (customers, next) = match ctx.query.get("customerId") {
+        Some(id) => (vec![CustomerId::new(id)], None),
+        None => handle.customers(tenant, None, true, at, ctx.deadline).await?,
+    };
     // If the last id is gone, the slots are read from their start: a repeated profile is better than a lost one.
     let done = last.and_then(|last| customers.iter().position(|customer| hash_of(customer) == last));
     let mut remaining = &customers[done.map_or(0, |index| index + 1)..];

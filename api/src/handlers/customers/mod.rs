@@ -27,9 +27,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .summary("List all profiles")
                 .description(
                     "Exports the attributes, segments and rows of all customers and visitors in pages. A page can be \
-                     empty although more pages follow.",
+                     empty although more pages follow. With `customerId`, the only page has only that customer.",
                 )
-                .query(&["cursor", "history"])
+                .query(&["cursor", "history", "customerId"])
                 .response::<listing::ProfilePage<'_>>(),
             listing::list,
         )

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proffer_cluster::ports::clock::Clock;
 use proffer_engine::catalog::Role;
-use proffer_oracle::ledger::{EXCHANGE_RATE, Entry, Fact, Ledger, Numbers};
+use proffer_oracle::ledger::{Claim, EXCHANGE_RATE, Entry, Fact, Ledger, Numbers};
 use serde_json::{Value, json};
 
 use super::catalog::{Edit, catalog};
@@ -65,12 +65,15 @@ fn lacks_room(step: &Step, refusal: &str) -> bool {
 
 fn record(ledger: &mut Ledger, step: &Step) {
     let entry = step.entry;
+    let erased = ledger.erased_decision(entry);
     match (step.route, entry.fact) {
         (Route::Removal, _) => ledger.remove(entry),
         // `POST /respond` refuses an order that names an erased decision. A tracking message loses only its claim.
-        (route, Fact::Order { order, amount, .. }) if ledger.names_erased_decision(entry) => {
+        (route, Fact::Order { order, amount, .. }) if erased.is_some() => {
             if route == Route::Tracking {
-                ledger.record(Entry { fact: Fact::Order { order, amount, claim: None }, ..entry });
+                let claim =
+                    matches!(erased, Some(Fact::Proposition { is_foreign: true, .. })).then_some(Claim::Currency);
+                ledger.record(Entry { fact: Fact::Order { order, amount, claim }, ..entry });
             }
         }
         _ => ledger.record(entry),
@@ -131,7 +134,7 @@ impl Driver {
             }
 
             let is_void = ledger.is_void(step.entry);
-            let may_fail = is_void || ledger.names_erased_decision(step.entry);
+            let may_fail = is_void || ledger.erased_decision(step.entry).is_some();
             if let Err(refusal) = self.take(&mut run, step).await {
                 if let Some(refusals) = self.refusals.as_mut().filter(|_| lacks_room(step, &refusal)) {
                     *refusals += 1;

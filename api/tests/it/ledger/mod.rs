@@ -21,8 +21,9 @@ pub use reading::{all_items, labels_of};
 /// Experiment results and exports read all profiles, so a node must not collect too many.
 const HISTORIES_PER_NODE: usize = 100;
 
-/// Seeds of rare histories: an erased order meets another id's refund or redemption, and a merge moves a label twice.
-const REGRESSIONS: [u32; 7] = [5_887, 6_124, 11_721, 14_011, 15_419, 16_665, 19_041];
+/// Seeds of rare histories: an order names a later holdout or an erased decision, an erased order meets another id's
+/// refund or redemption, and a merge moves a label twice.
+const REGRESSIONS: [u32; 10] = [479, 1_305, 1_498, 5_887, 6_124, 11_721, 14_011, 15_419, 16_665, 19_041];
 
 fn seeds() -> Vec<u32> {
     let Ok(range) = env::var("LEDGER_SEEDS") else { return (0..soak(12)).chain(REGRESSIONS).collect() };

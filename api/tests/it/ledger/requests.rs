@@ -144,7 +144,7 @@ impl Run {
                 let claim = match claim {
                     Some(Claim::Named(offer, decision)) => promotion(offer, decision),
                     Some(Claim::Coupon(offer)) => json!({"coupon": offer}),
-                    None => json!({}),
+                    Some(Claim::Currency) | None => json!({}),
                 };
                 ("Order Completed", joined(claim, json!({"order_id": self.id(order), "total": amount})))
             }

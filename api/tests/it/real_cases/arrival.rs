@@ -237,6 +237,37 @@ async fn a_conversion_is_withheld_whether_it_comes_before_or_after_a_merge() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_conversion_under_another_id_counts_in_experiments_and_uplift_before_and_after_a_merge() {
+    for (is_merged_first, order_id) in [(true, None), (false, None), (true, Some("1")), (false, Some("1"))] {
+        for (percent, arm) in [(1, "treatment"), (99, "control")] {
+            let shop = Shop::open().await;
+            let model = shop.post("algorithm-models", json!({"name": "Plain", "modelType": "thompson_bandit"})).await;
+            let uplift = format!("algorithm-models/{}/uplift", model["id"].as_str().unwrap());
+            hold_out(&shop, percent).await;
+            assert_eq!(shop.recommend("ann").await["meta"]["experiment"]["arm"], arm);
+
+            shop.node.clock.advance(Duration::from_secs(1));
+            if is_merged_first {
+                merge(&shop, "lead").await;
+            }
+            let sale = json!({"customerId": "lead", "offerId": "A", "outcome": "conversion", "conversionValue": 80});
+            shop.report("respond", with(sale, json!({"orderId": order_id}))).await;
+            merge(&shop, "lead").await;
+
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            let case = format!("{is_merged_first}, {order_id:?}, {arm}");
+            let results = shop.get("experiments/test/results").await;
+            assert_eq!(
+                [&results["arms"][arm]["converted"], &results["arms"][arm]["revenue"]],
+                [1, 80],
+                "{case}: {results}"
+            );
+            assert_eq!(shop.get(&uplift).await["overall"][arm]["converted"], 1, "{case}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_revenue_of_any_outcome_follows_its_link() {
     for more in [json!({}), json!({"outcome": "click", "orderId": "1"})] {
         let shop = Shop::open().await;

@@ -70,6 +70,29 @@ async fn an_order_that_a_later_fact_converts_waits_for_its_unit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_order_that_a_later_fact_converts_counts_in_the_caps_of_that_time() {
+    for proof in ["view", "merge", "import"] {
+        let shop = scarce("conversion").await;
+        let view = json!({"timestamp": "2026-06-01T11:00:00Z"});
+        shop.report("respond", of("viewer", "impression")).await;
+        shop.node.clock.advance(Duration::from_secs(1));
+        complete_order(&shop, "ann", json!({"total": 80, "products": [{"sku": "A"}]})).await;
+
+        let cap = json!({"scope": "global", "limit": 5, "per": {"hours": 48}, "countOn": "conversion", "enforcement": "strict"});
+        shop.put("offers/a", json!({"caps": [cap], "restart": true})).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+
+        match proof {
+            "view" => _ = shop.report("respond", with(of("ann", "impression"), view)).await,
+            "import" => _ = shop.import(json!({"history": [with(of("ann", "impression"), view)]})).await,
+            _ => merge(&shop, "viewer").await,
+        }
+        assert_eq!(shop.get("reports").await["items"][0]["conversions"], 1, "{proof}");
+        assert_eq!(account(&shop).await["spent"], 1, "{proof}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_unit_that_a_merge_frees_returns_to_the_pool() {
     for (case, spent) in [("same order", 1), ("withheld order", 0), ("withheld outcome", 0)] {
         let shop = scarce("conversion").await;

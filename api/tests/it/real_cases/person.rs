@@ -284,6 +284,24 @@ async fn an_order_that_is_reported_again_after_an_erasure_counts_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_erased_order_that_another_id_brings_by_a_merge_counts_once() {
+    for (from, into) in [("lead", "ann"), ("ann", "lead")] {
+        let cap = json!({"scope": "global", "limit": 100, "countOn": "conversion", "returnOnRefund": false});
+        let shop = Shop::with_cap(cap).await;
+        for id in ["ann", "lead"] {
+            order(&shop, id, "1", 80).await;
+        }
+        order(&shop, "lead", "2", 5).await;
+        assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
+
+        shop.travel_to("2026-06-01T12:01:00Z");
+        assert_eq!(merge(&shop, from, into).await, 200);
+        assert_eq!(order(&shop, into, "1", 80).await["repeat"], true);
+        assert_eq!(totals(&shop).await, json!([2, 85, 2]), "{from}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_import_does_not_bring_an_erased_order_back() {
     let shop = Shop::open().await;
     order(&shop, "ann", "1", 80).await;

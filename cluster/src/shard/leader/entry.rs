@@ -165,7 +165,11 @@ impl ShardLeader {
                 return Speculation::Ran(self.overlay.apply(&self.state, position, command), Vec::new());
             };
 
-            let trial = self.overlay.try_within(&self.state, position, command, allowance);
+            let mut trial = self.overlay.try_within(&self.state, position, command, allowance);
+            while self.renew_plans(command, trial.assumed_plans(), view) {
+                trial = self.overlay.try_within(&self.state, position, command, allowance);
+            }
+
             let reader = self.overlay.view(&self.state);
             if self.escrow_client.expects_units(trial.lacking(), &reader, &view.catalog, command.now) {
                 return Speculation::LacksUnits;

@@ -112,7 +112,7 @@ impl BehavioralMetric {
     }
 
     /// Returns the time for which the metric keeps an event, in milliseconds, if its window rolls.
-    pub(crate) fn kept_ms(&self) -> Option<i64> {
+    pub fn kept_ms(&self) -> Option<i64> {
         self.kept_hours.map(|hours| i64::from(hours.0) * HOUR_MS)
     }
 

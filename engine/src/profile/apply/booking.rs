@@ -10,6 +10,7 @@ use crate::profile::command::TakeAccount;
 use crate::profile::command::trust::Trust;
 use crate::profile::ledger::contribution::{Contribution, Line, contribution};
 use crate::profile::ledger::facts::{Claim, OrderFacts, Unit, UnitState};
+use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::records::{LoggedOutcome, Origin, OutcomeKind};
 use crate::profile::state::InteractionHistory;
 use crate::profile::store::access::StateReader;
@@ -26,20 +27,15 @@ pub(super) struct Change {
 
 impl<L: StateReader> Draft<'_, L> {
     /// Stores the changes, each of another order, and updates every counter. Returns the records that update the
-    /// reports, for the caller to log, and true if the caller must call `restore_extremes`. O(orders + changed facts).
-    pub(super) fn book(
-        &mut self,
-        history: &mut InteractionHistory,
-        mut changes: Vec<Change>,
-    ) -> (Vec<LoggedOutcome>, bool) {
+    /// reports, for the caller to log. O(orders + changed facts).
+    pub(super) fn book(&mut self, history: &mut InteractionHistory, mut changes: Vec<Change>) -> Vec<LoggedOutcome> {
         let now = self.now();
         let mut records = Vec::new();
         let mut freed = Vec::new();
-        let mut has_lost_extreme = false;
         for Change { before, after: order, spend } in &mut changes {
             let before: Vec<Contribution> = before.iter().map(contribution).collect();
             let after = contribution(order);
-            has_lost_extreme |= history.update_counters(&before, &after, now);
+            self.has_stale_extremes |= history.update_counters(&before, &after, now);
 
             let mut own = report_changes(&before, &after, self.day);
             for &(claim, spend) in spend.iter() {
@@ -48,13 +44,19 @@ impl<L: StateReader> Draft<'_, L> {
                 };
                 match own.iter_mut().find(is_own) {
                     Some(record) => record.spend.0 = record.spend.0.saturating_add(spend.0),
-                    None => add_spend(&mut own, order, (claim.shown.offer, claim.origin.source), spend, self.day),
+                    None => add_spend(
+                        &mut own,
+                        order.live_claims(),
+                        (claim.shown.offer, claim.origin.source),
+                        spend,
+                        self.day,
+                    ),
                 }
             }
 
             let (taken, surplus) = self.settle_units(history, order, &after);
             for (unit, cost) in taken {
-                add_spend(&mut own, order, (unit.offer, unit.source), cost, self.day);
+                add_spend(&mut own, order.live_claims(), (unit.offer, unit.source), cost, self.day);
             }
             records.push(own);
             freed.push(surplus);
@@ -65,12 +67,13 @@ impl<L: StateReader> Draft<'_, L> {
         for ((change, own), units) in changes.iter().zip(&mut records).zip(freed) {
             for unit in units {
                 let returned = self.return_unit(history, unit.cap, unit.account, unit.at);
-                add_spend(own, &change.after, (unit.offer, unit.source), Micros(-returned.0), self.day);
+                let claims = [&change.after].into_iter().chain(&change.before).flat_map(OrderFacts::live_claims);
+                add_spend(own, claims, (unit.offer, unit.source), Micros(-returned.0), self.day);
             }
             own.iter_mut().for_each(|record| record.order = Some(change.after.id.as_str().into()));
         }
 
-        (records.concat(), has_lost_extreme)
+        records.concat()
     }
 
     /// Leaves the order with the units that it needs. Returns the units that were taken with their cost, and those that it gives up.
@@ -113,7 +116,7 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Counts an order that was imported, or that stands again. A strict global cap counts it only if escrow has a unit.
     /// Returns the money that a running budget has paid; `None` if the cap does not count the order.
-    fn take_idle_unit(&mut self, history: &mut InteractionHistory, unit: &mut Unit) -> Option<Micros> {
+    pub(super) fn take_idle_unit(&mut self, history: &mut InteractionHistory, unit: &mut Unit) -> Option<Micros> {
         let now = self.now();
         match unit.account {
             TakeAccount::Profile { window, .. } => {
@@ -190,7 +193,7 @@ impl InteractionHistory {
             has_lost_extreme |= self.metrics.retract(feed, *at);
         }
         for (feed, at) in added.into_iter().filter(|(feed, at)| feed.window.still_counts(*at, now)) {
-            self.metrics.feed_order(feed, *at);
+            self.metrics.feed_unsettled(feed, *at);
         }
         has_lost_extreme
     }
@@ -198,7 +201,8 @@ impl InteractionHistory {
     /// Computes the minimums and maximums of metrics again from the facts. O(facts).
     pub(super) fn restore_extremes(&mut self, now: Timestamp) {
         let counted = self.orders.iter().flat_map(|order| contribution(&order).metrics);
-        let counted = counted.chain(self.past_records.occurrences());
+        let outcomes = self.offers.outcomes().iter().chain(self.offers.withheld());
+        let counted = counted.chain(self.past_records.occurrences()).chain(outcomes.flat_map(OutcomeFact::occurrences));
         self.metrics.restore_extremes(counted.filter(|(feed, at)| feed.window.still_counts(*at, now)));
     }
 
@@ -280,8 +284,7 @@ fn report_changes(before: &[Contribution], after: &Contribution, day: Day) -> Ve
         *revenue = revenue.saturating_add(line.revenue.0.saturating_mul(sign));
     }
 
-    let unlinked =
-        |Line { claim, refund, .. }: &Line| (*refund, claim.shown, claim.outcome, claim.uncounted, claim.origin);
+    let unlinked = |Line { claim, refund, .. }: &Line| (*refund, claim.subject(), claim.uncounted, claim.origin);
     let mut records = Vec::new();
     for &(line, mut count, mut revenue) in changes.values() {
         // A count that cannot be withdrawn stays where it is when its link moves. Only its revenue follows.
@@ -324,7 +327,7 @@ fn kind_of(line: &Line, count: i64) -> OutcomeKind {
 /// Adds a change of a budget to the last record of an offer and a source, or else to a new correction.
 fn add_spend(
     records: &mut Vec<LoggedOutcome>,
-    order: &OrderFacts,
+    mut claims: impl Iterator<Item = Claim>,
     (offer, source): (OfferKey, Trust),
     spend: Micros,
     day: Day,
@@ -336,7 +339,7 @@ fn add_spend(
     let is_of_unit = |record: &LoggedOutcome| record.dimensions.offer == offer && record.origin.source == source;
     if let Some(record) = records.iter_mut().rfind(|record| is_of_unit(record)) {
         record.spend.0 = record.spend.0.saturating_add(spend.0);
-    } else if let Some(claim) = order.live_claims().find(|claim| claim.shown.offer == offer) {
+    } else if let Some(claim) = claims.find(|claim| claim.shown.offer == offer) {
         let origin = Origin { source, ..claim.origin };
         let correction = LoggedOutcome::new(origin, OutcomeKind::Correction, claim.shown, claim.proposition);
         records.push(LoggedOutcome { day, spend, ..correction });

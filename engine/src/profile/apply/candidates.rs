@@ -11,6 +11,7 @@ use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::profile::apply::Responded;
 use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::Draft;
+use crate::profile::command::planning::{Occurrence, Plan};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent};
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, OrderFacts, Source};
@@ -49,7 +50,13 @@ impl<L: StateReader> Draft<'_, L> {
         };
         let supported: Vec<Candidate> = order.candidates.extract_if(.., is_supported).collect();
         let accept = |mut candidate: Candidate| {
-            let known = order.strengthen_claim(&candidate.claim);
+            let mut known = order.strengthen_claim(&candidate.claim);
+
+            // A code that was used before the holdout converts, even if another report names the holdout's decision.
+            if candidate.is_redemption() && !candidate.was_withheld(profile, at) {
+                candidate.claim.uncounted = None;
+                known = known.filter(|known| !known.is_withheld());
+            }
             if !has_live_support(profile, &candidate) {
                 order.note_provisional(profile, &candidate, known);
             }
@@ -146,11 +153,13 @@ impl<L: StateReader> Draft<'_, L> {
         let is_open = known.is_none() || profile.offer_facts().has_order(offer, order.hash);
         if !claim.is_withheld() && is_open {
             let proposition = profile.offer_facts().proposition_for(candidate.outcome(0, at));
-            proposition.into_iter().for_each(|proposition| claim.shown.inherit(proposition.shown.into()));
+            let proposed = proposition.map(|proposition| proposition.shown.into());
+            (claim.shown, claim.inherited) = claim.shown.linked(claim.inherited, proposed);
 
             // A code may come from a flyer or a friend, so its order implies no impression.
             let mut outcome = candidate.outcome(order.hash, at);
             outcome.shown = claim.shown.at(at);
+            outcome.inherited = claim.inherited;
             if !candidate.is_redemption() {
                 outcome.implied = Some(Implied::new(claim.origin, &candidate.caps, &candidate.feeds));
             }
@@ -160,25 +169,36 @@ impl<L: StateReader> Draft<'_, L> {
             claim.proposition = joined.proposition;
         }
 
-        let mut spend = Micros(0);
-        if known.is_some() {
-            claim.uncounted.get_or_insert(Uncounted::Repeat);
-        } else if !claim.is_withheld() {
-            let caps: Vec<_> = candidate.caps.iter().map(|unit| self.in_current_period(*unit)).collect();
-            let cost = self.charge_claim(profile, order, (&caps, &candidate.kept_caps), &mut claim, &mut answer);
-            order.units.extend(cost.units);
-            spend = cost.spend;
-        }
-
+        let follows_order = candidate.is_redemption();
         let report = order.leading_report()?;
+        let reported_at = report.at;
         let mut message = candidate.message;
+        let value = if follows_order { order.balance().amount } else { message.amount };
         if message.amount.is_none() {
             message.amount = report.message.amount;
             message.lacks_currency = report.message.lacks_currency;
         }
 
-        let feeds = candidate.feeds.into_iter().filter(|feed| feed.trigger == Trigger::Itself).collect();
-        order.add(Fact { source: claim.origin.source.into(), at: report.at, message, claim: Some(claim), feeds });
+        let occurrence = Occurrence {
+            shown: claim.shown,
+            outcome: claim.outcome,
+            value: value.map(|amount| amount.value),
+            follows_order,
+        };
+        let own_feeds = Vec::from_iter(candidate.feeds.into_iter().filter(|feed| feed.trigger == Trigger::Itself));
+        let Plan { caps, mut kept_caps, feeds, .. } = self.current_plan(occurrence, &candidate.caps, &own_feeds);
+        kept_caps.extend(candidate.kept_caps);
+
+        let mut spend = Micros(0);
+        if known.is_some() {
+            claim.uncounted.get_or_insert(Uncounted::Repeat);
+        } else if !claim.is_withheld() {
+            let cost = self.charge_claim(profile, order, (&caps, &kept_caps), &mut claim, &mut answer);
+            order.units.extend(cost.units);
+            spend = cost.spend;
+        }
+
+        order.add(Fact { source: claim.origin.source.into(), at: reported_at, message, claim: Some(claim), feeds });
         Some((claim, spend))
     }
 
@@ -202,7 +222,7 @@ impl<L: StateReader> Draft<'_, L> {
             let spend = self.accept_candidates(id, profile, &mut after, is_live.then_some(offer));
             if after != before {
                 let history = profile.interactions.get_or_insert_default();
-                let (records, _) = self.book(history, vec![Change { before: vec![before], after, spend }]);
+                let records = self.book(history, vec![Change { before: vec![before], after, spend }]);
                 self.log_outcomes(id, records, Responded::default());
             }
         }
@@ -229,7 +249,7 @@ impl<L: StateReader> Draft<'_, L> {
             changes.push(Change { before: vec![before], after, spend: Vec::new() });
         }
 
-        let (records, _) = self.book(profile.interactions.get_or_insert_default(), changes);
+        let records = self.book(profile.interactions.get_or_insert_default(), changes);
         self.log_outcomes(id, records, Responded::default());
 
         // Without the impression, a holdout may have withheld the offer.
@@ -309,6 +329,7 @@ impl Candidate {
     fn outcome(&self, order: u64, at: Timestamp) -> OutcomeFact {
         let mut outcome = OutcomeFact::new(self.claim.shown.at(at), self.claim.outcome, None, self.until);
         outcome.order = NonZeroU64::new(order);
+        outcome.inherited = self.claim.inherited;
         outcome.bind(self.claim.origin.source, true);
         outcome
     }

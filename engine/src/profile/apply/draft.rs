@@ -10,9 +10,12 @@ use crate::budget::message::{AccountId, EscrowMessage};
 use crate::keys::{Micros, OfferKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::FACT_BYTES_MAX;
+use crate::profile::apply::respond::Taken;
 use crate::profile::apply::{Refusal, Responded};
+use crate::profile::command::planning::Plan;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{DecisionId, TakeAccount};
+use crate::profile::ledger::offer_facts::Booked;
 use crate::profile::records::state::LogUpdate;
 use crate::profile::records::{LogRecord, LoggedOutcome, Origin, RecordBody, Uncounted};
 use crate::profile::state::{InteractionHistory, Profile};
@@ -32,8 +35,12 @@ pub(crate) struct Draft<'a, L> {
     pub(crate) day: Day,
     /// The quota `factBytes` of the command's tenant.
     pub(super) fact_bytes: u32,
+    /// The caps and metrics that count stored facts, in place of those that the facts arrived with.
+    pub(super) plans: Vec<Plan>,
     /// The hashes of the orders whose outcomes have moved to another proposition, until their claims follow.
     pub(super) moved_orders: BTreeSet<u64>,
+    /// True if a metric may have lost its minimum or maximum. They are computed again once, when the profile is stored.
+    pub(super) has_stale_extremes: bool,
 }
 
 /// The writes of one command, detached from the state that the command read.
@@ -50,6 +57,8 @@ pub(crate) struct Writes {
     pub(crate) lacking: Vec<(OfferKey, AccountId)>,
     /// The accounts that got spent units back, or whose last free unit a fact took. The ledger must hear of them at once.
     pub(crate) urgent: Vec<AccountId>,
+    /// The plans that the command took from stored facts. The leader runs it again if the catalog has other ones.
+    pub(crate) assumed_plans: Vec<Plan>,
     pub(crate) keys: Vec<(TenantId, KeyKind, KeyEntry)>,
     pub(crate) names: Option<(TenantId, Vec<Arc<str>>)>,
     pub(crate) tallies: Vec<(TenantId, TallyUpdate)>,
@@ -71,7 +80,9 @@ impl<'a, L: StateReader> Draft<'a, L> {
             trust: Trust::default(),
             day: Day::default(),
             fact_bytes: FACT_BYTES_MAX,
+            plans: Vec::new(),
             moved_orders: BTreeSet::new(),
+            has_stale_extremes: false,
         }
     }
 
@@ -111,6 +122,10 @@ impl<'a, L: StateReader> Draft<'a, L> {
     }
 
     pub(crate) fn store_profile(&mut self, id: ProfileId, mut profile: Profile) {
+        if std::mem::take(&mut self.has_stale_extremes) {
+            profile.interactions.get_or_insert_default().restore_extremes(self.now());
+        }
+
         profile.make_room();
         profile.tidy();
         self.writes.profiles.push((id, profile));
@@ -280,6 +295,11 @@ impl Charge {
     /// so that reports agree with budgets.
     pub(crate) fn uncounted(self) -> Option<Uncounted> {
         (self.is_over_cap && !self.has_global_unit).then_some(Uncounted::OverCap)
+    }
+
+    /// Returns the booking of an outcome that has taken these units at time `at`.
+    pub(super) fn booked(self, at: Timestamp, units: Taken) -> Booked {
+        Booked { at, units, uncounted: self.uncounted(), is_in_profile: true }
     }
 
     /// Returns `outcome` with this charge.

@@ -1,21 +1,23 @@
 //! Keeps links, implied impressions and withheld outcomes equal to the attribution of the facts (docs/adr/0079).
 
+pub(super) mod places;
+
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use crate::catalog::outcomes::{CLICK, CONVERSION, IMPRESSION};
+use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, Micros, OfferKey, OutcomeKey};
 use crate::profile::apply::Responded;
 use crate::profile::apply::booking::Change;
-use crate::profile::apply::draft::{Charge, Draft};
-use crate::profile::apply::respond::Taken;
+use crate::profile::apply::draft::Draft;
+use crate::profile::command::planning::{Occurrence, Plan};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent, Holdouts, TakeAccount};
 use crate::profile::ledger::attribution::{Link, attribute};
-use crate::profile::ledger::offer_facts::{Booked, Implied, OutcomeFact, PropositionId};
-use crate::profile::records::{Dimensions, LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
+use crate::profile::ledger::offer_facts::{Booked, Implied, OutcomeFact, OwnCount, PropositionId};
+use crate::profile::records::{Dimensions, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{Exposure, InteractionHistory, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -146,7 +148,13 @@ impl<L: StateReader> Draft<'_, L> {
                 outcome.set_booked(None);
             }
 
-            if self.update_implied(id, profile, outcome, link, (&mut joined.spare, answer)) {
+            self.withdraw_stale(id, profile, outcome, link, &mut joined.spare);
+            if Some(link.index) != own && link.proposition != outcome.proposition() {
+                self.move_outcome(id, profile, outcome, link.proposition);
+            }
+            outcome.link(link.proposition);
+
+            if link.implies_impression && self.count_implied(id, profile, outcome, (&mut joined.spare, answer)) {
                 logged.extend(link.proposition.map(|proposition| (proposition, IMPRESSION)));
                 joined.has_implied |= Some(link.index) == own;
             }
@@ -185,21 +193,24 @@ impl<L: StateReader> Draft<'_, L> {
         self.log_outcomes(id, records.into(), Responded::default());
     }
 
-    /// Moves the claims of the orders whose links have changed, so that their revenue and refunds follow the label.
+    /// Moves the claims of the orders whose links have changed, so that their place, revenue and refunds follow the label.
     pub(super) fn follow_links(&mut self, id: &ProfileId, profile: &mut Profile) {
         self.drop_passing_unlinks(profile);
 
         let mut changes = Vec::new();
-        for before in std::mem::take(&mut self.moved_orders).into_iter().filter_map(|hash| profile.order(hash)) {
+        for hash in std::mem::take(&mut self.moved_orders) {
+            let Some(before) = profile.order(hash) else { continue };
             let mut after = before.clone();
-            let live = after.facts.iter_mut().filter(|fact| fact.is_live() && fact.message.refund.is_none());
-            let claims = live.filter_map(|report| report.claim.as_mut());
+            for (index, report) in before.facts.iter().enumerate() {
+                let is_live_report = report.is_live() && report.message.refund.is_none();
+                let Some(claim) = report.claim.filter(|claim| is_live_report && !claim.is_withheld()) else { continue };
 
-            for claim in claims.filter(|claim| !claim.is_withheld()) {
-                let mut of_offer = profile.offer_facts().outcomes_of(claim.shown.offer);
-                let own =
-                    of_offer.find(|own| own.order == NonZeroU64::new(before.hash) && own.outcome == claim.outcome);
-                claim.proposition = own.map_or(claim.proposition, OutcomeFact::proposition);
+                let is_own = |own: &&OutcomeFact| {
+                    own.order == NonZeroU64::new(before.hash) && (own.shown.offer, own.outcome) == claim.subject()
+                };
+                if let Some(link) = profile.offer_facts().outcomes().iter().find(is_own).map(OutcomeFact::proposition) {
+                    self.move_claim(id, profile, (&mut after, index), link);
+                }
             }
 
             if after != before {
@@ -208,7 +219,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         if !changes.is_empty() {
-            let (records, _) = self.book(profile.interactions.get_or_insert_default(), changes);
+            let records = self.book(profile.interactions.get_or_insert_default(), changes);
             self.log_outcomes(id, records, Responded::default());
         }
     }
@@ -235,18 +246,16 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Moves an outcome to its new link, and counts or withdraws its implied impression. Returns true if it has counted one.
-    fn update_implied(
+    /// Withdraws an outcome's implied impression, unless it can stay as it is under the new `link`.
+    fn withdraw_stale(
         &mut self,
         id: &ProfileId,
         profile: &mut Profile,
         outcome: &mut OutcomeFact,
         link: &Link,
-        (spare, answer): (&mut Vec<Spare>, &mut Responded),
-    ) -> bool {
-        let offer = outcome.shown.offer;
-        let has_import = || profile.exposures.iter().any(|seen| seen.offer == offer && seen.is_imported());
-        let is_in_profile = link.proposition.is_some() || !has_import();
+        spare: &mut Vec<Spare>,
+    ) {
+        let is_in_profile = profile.counts_implied(outcome.shown.offer, link.proposition);
 
         // An impression that moves to a proposition with reservations is counted again, so that it uses them.
         let mut reservations = profile.interactions.iter().flat_map(|history| history.reservations.iter());
@@ -260,39 +269,41 @@ impl<L: StateReader> Draft<'_, L> {
         } else if !is_in_profile {
             profile.uncount_implied(outcome, self.now());
         }
-        outcome.link(link.proposition);
-
-        let is_new = link.implies_impression && outcome.booked().is_none();
-        let Some(implied) = outcome.implied.clone().filter(|_| is_new) else { return false };
-        let booked = self.count_implied(id, profile, (outcome, &implied), is_in_profile, (spare, answer));
-        outcome.set_booked(Some(booked));
-        true
     }
 
+    /// Counts the impression that an outcome implies. Returns false if it counts already.
     fn count_implied(
         &mut self,
         id: &ProfileId,
         profile: &mut Profile,
-        (outcome, implied): (&OutcomeFact, &Implied),
-        is_in_profile: bool,
+        outcome: &mut OutcomeFact,
         (spare, answer): (&mut Vec<Spare>, &mut Responded),
-    ) -> Booked {
-        let is_global = |unit: &CapTake| matches!(unit.account, TakeAccount::Global { .. });
-        let caps = implied.caps.iter().filter(|unit| is_in_profile || is_global(unit));
-        let caps: Vec<CapTake> = caps.map(|unit| self.in_current_period(*unit)).collect();
-
+    ) -> bool {
+        let shown = outcome.shown;
         let proposition = outcome.proposition();
-        let subject = (outcome.shown.offer, proposition, CountEvent::Impression);
+        let implied = outcome.implied.as_mut().filter(|implied| implied.booked.is_none());
+        let Some(implied) = implied.map(Arc::make_mut) else { return false };
+
+        let plan = self.current_plan(Occurrence::new(shown.into(), IMPRESSION, None), &implied.caps, &implied.feeds);
+        implied.caps.clone_from(&plan.caps);
+        implied.feeds = plan.feeds;
+
+        let is_in_profile = profile.counts_implied(shown.offer, proposition);
+        let mut caps = plan.caps;
+        caps.retain(|unit| is_in_profile || matches!(unit.account, TakeAccount::Global { .. }));
+
+        let subject = (shown.offer, proposition, CountEvent::Impression);
         let (charge, units) = self.use_cap_units(profile, &caps, subject, spare, answer);
         if is_in_profile {
-            profile.count_impression(outcome.shown.moved_to(self.now()), proposition, implied.feeds.iter());
+            profile.count_impression(shown.moved_to(self.now()), proposition, implied.feeds.iter());
         }
+        implied.booked = Some(Booked { is_in_profile, ..charge.booked(self.now(), units) });
 
-        let record = self.implied_record(outcome, implied, OutcomeKind::Reported(IMPRESSION));
-        let record = charge.on(record);
+        let origin = implied.origin;
+        let record = charge.on(self.implied_record(outcome, origin, OutcomeKind::Reported(IMPRESSION)));
         let flags = record.flags;
         self.log_outcomes(id, vec![record], flags);
-        Booked { at: self.now(), units, uncounted: Charge::uncounted(charge), is_in_profile }
+        true
     }
 
     /// Undoes an implied impression. The units of global caps go to `spare`, unless their period has ended.
@@ -316,14 +327,14 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         if booked.uncounted.is_none() {
-            let record = self.implied_record(outcome, &implied, OutcomeKind::WithdrawnImpression);
+            let record = self.implied_record(outcome, implied.origin, OutcomeKind::WithdrawnImpression);
             self.log_outcomes(id, vec![LoggedOutcome { spend: Micros(spend), ..record }], Responded::default());
         }
         outcome.set_booked(None);
     }
 
-    fn implied_record(&self, outcome: &OutcomeFact, implied: &Implied, kind: OutcomeKind) -> LoggedOutcome {
-        let record = LoggedOutcome::new(implied.origin, kind, outcome.shown.into(), outcome.proposition());
+    fn implied_record(&self, outcome: &OutcomeFact, origin: Origin, kind: OutcomeKind) -> LoggedOutcome {
+        let record = LoggedOutcome::new(origin, kind, outcome.shown.into(), outcome.proposition());
         LoggedOutcome { day: self.day, is_implied: true, ..record }
     }
 
@@ -336,8 +347,22 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
+    /// Returns the caps and the metrics that count a stored fact now. Unless the command has them, they are those that the
+    /// fact has stored, which the leader then compares with the catalog.
+    pub(super) fn current_plan(&mut self, occurrence: Occurrence, caps: &[CapTake], feeds: &[Feed]) -> Plan {
+        if let Some(plan) = self.plans.iter().find(|plan| plan.occurrence == occurrence) {
+            return plan.clone();
+        }
+
+        let of_event = caps.iter().filter(|unit| unit.count_on == occurrence.event());
+        let caps = of_event.map(|unit| self.in_current_period(*unit)).collect();
+        let assumed = Plan { occurrence, caps, kept_caps: Vec::new(), feeds: feeds.to_vec() };
+        self.writes.assumed_plans.push(assumed.clone());
+        assumed
+    }
+
     /// Moves a unit that was planned earlier to its global cap's current account.
-    pub(super) fn in_current_period(&self, unit: CapTake) -> CapTake {
+    fn in_current_period(&self, unit: CapTake) -> CapTake {
         let TakeAccount::Global { account, amount } = unit.account else { return unit };
         let current = self.reader().current_account(account.tenant, unit.cap, self.now());
         let account = current.map_or(account, |(current, _)| current);
@@ -367,7 +392,10 @@ impl<L: StateReader> Draft<'_, L> {
         let mut outcome = self.remove_outcome(id, profile, index);
         let history = profile.interactions.get_or_insert_default();
 
-        if let Some(booked) = outcome.review().and_then(|review| review.booked.as_ref()) {
+        if let Some(mut own) = outcome.own_count()
+            && let Some(booked) = own.booked.take()
+        {
+            outcome.set_own_count(&own);
             let returned =
                 booked.units.iter().map(|(cap, account)| self.return_unit(history, *cap, *account, booked.at));
             let spend = Micros(returned.fold(0, |sum: i64, money| sum.saturating_sub(money.0)));
@@ -377,17 +405,13 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         history.mark_outcome(&outcome, true, false);
-        outcome.book_itself(None);
+        self.move_outcome(id, profile, &mut outcome, None);
         outcome.link(None);
-        history.offers.change_withheld(|list| list.push(outcome));
+        profile.interactions.get_or_insert_default().offers.change_withheld(|list| list.push(outcome));
     }
 
     fn log_withdrawal(&mut self, id: &ProfileId, outcome: &OutcomeFact, spend: Micros) {
-        let kind = match outcome.outcome {
-            CLICK => OutcomeKind::WithdrawnClick,
-            CONVERSION => OutcomeKind::WithdrawnConversion,
-            _ => OutcomeKind::Correction,
-        };
+        let kind = OutcomeKind::withdrawal_of(outcome.outcome);
         let Some(counted) = self.record_of(outcome) else { return };
 
         let withdrawal =
@@ -399,21 +423,20 @@ impl<L: StateReader> Draft<'_, L> {
 
     fn count_withheld(&mut self, id: &ProfileId, profile: &mut Profile, mut outcome: OutcomeFact) {
         let Some(review) = outcome.review().cloned() else { return };
-        if let Some(proposition) = profile.offer_facts().proposition_for(outcome.clone()) {
-            let mut shown = Dimensions::from(outcome.shown);
-            shown.inherit(proposition.shown.into());
-            outcome.shown = shown.at(outcome.shown.at());
-        }
+        let proposition = profile.offer_facts().proposition_for(outcome.clone());
+        self.move_outcome(id, profile, &mut outcome, proposition.map(|proposition| proposition.id()));
 
         let mut answer = Responded::default();
         let joined = self.add_outcome(id, profile, outcome.clone(), &mut answer);
         outcome.link(joined.proposition);
         self.return_spare(joined.spare);
 
-        let caps: Vec<_> = review.caps.iter().map(|unit| self.in_current_period(*unit)).collect();
-        let subject = (outcome.shown.offer, joined.proposition, CountEvent::Outcome(outcome.outcome));
+        let Some(own) = outcome.own_count() else { return };
+        let occurrence = Occurrence::new(outcome.shown.into(), outcome.outcome, own.value);
+        let caps = self.current_plan(occurrence, &review.caps, &own.feeds).caps;
+        let subject = (outcome.shown.offer, joined.proposition, occurrence.event());
         let (charge, units) = self.use_cap_units(profile, &caps, subject, &mut Vec::new(), &mut answer);
-        profile.book_new_outcome(self.now(), units, charge);
+        profile.book_new_outcome(own.origin, Some(charge.booked(self.now(), units)));
 
         let history = profile.interactions.get_or_insert_default();
         history.mark_outcome(&outcome, false, answer.over_cap);
@@ -435,15 +458,19 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl Profile {
-    /// Notes the cost of the outcome that was just added, which is the only one that lacks it.
-    pub(super) fn book_new_outcome(&mut self, at: Timestamp, units: Taken, charge: Charge) {
-        let booked = Booked { at, units, uncounted: charge.uncounted(), is_in_profile: true };
-        let is_new = |outcome: &&mut OutcomeFact| outcome.review().is_some_and(|review| review.booked.is_none());
+    /// Notes the report row and the cost of the unnamed outcome that was just added, which is the only one that lacks them.
+    pub(super) fn book_new_outcome(&mut self, origin: Origin, booked: Option<Booked>) {
         self.interactions.get_or_insert_default().offers.change_outcomes(|list| {
-            if let Some(outcome) = list.iter_mut().rfind(is_new) {
-                outcome.book_itself(Some(booked));
+            let mut counts = list.iter_mut().rev().filter_map(|outcome| Some((outcome.own_count()?, outcome)));
+            if let Some((own, outcome)) = counts.find(|(own, _)| own.booked.is_none()) {
+                outcome.set_own_count(&OwnCount { origin, booked, ..own });
             }
         });
+    }
+
+    /// Returns false if an imported impression replaces the one that an outcome with this link implies.
+    fn counts_implied(&self, offer: OfferKey, link: Option<PropositionId>) -> bool {
+        link.is_some() || !self.exposures.iter().any(|seen| seen.offer == offer && seen.is_imported())
     }
 
     /// Returns true if a holdout had withheld the offer of an outcome that a merge may review.

@@ -18,15 +18,18 @@ use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
 use crate::profile::ledger::facts::{Order, OrderFacts, UnitState};
+use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::records::RecordBody;
 use crate::profile::state::merges::{
     Arrival, Arriving, Away, Leaving, LoggedId, MergeId, Merges, MovedOrder, SealedUnits, unlink,
 };
 use crate::profile::state::suppression::{ErasedOrder, Heirs};
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
-use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::shard::ShardState;
 use crate::profile::store::symbols::Symbols;
+use crate::profile::tallies::evidence_rules::Provenance;
+use crate::profile::tallies::experiments::{Experiments, Heard};
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -92,6 +95,28 @@ impl Profile {
             Some(_) | None => Ok(()),
         }
     }
+
+    /// Returns the outcomes that name neither an order nor a decision, and the experiments that have heard of them.
+    fn unnamed_outcomes(&self) -> (Vec<Heard>, Experiments) {
+        let heard = |fact: &OutcomeFact| {
+            let implied = fact.implied.as_ref()?;
+            let trust = implied.origin.source;
+            Some(Heard {
+                offer: fact.shown.offer,
+                outcome: fact.outcome,
+                positive: fact.review()?.is_positive,
+                value: implied.revenue,
+                // The fact does not say whether its address was within its limit.
+                provenance: Provenance { trust, is_excess: trust.is_anonymous() },
+                origin: implied.origin,
+                at: fact.shown.at(),
+            })
+        };
+
+        let facts = self.offer_facts();
+        let outcomes = facts.outcomes().iter().chain(facts.withheld()).filter_map(heard).collect();
+        (outcomes, self.experiments().cloned().unwrap_or_default())
+    }
 }
 
 impl ProfileTransfer {
@@ -119,7 +144,6 @@ impl ProfileTransfer {
             merged_before: profile.away().map_or(Timestamp(0), |away| away.merged_before),
             sealed_at: profile.away().map_or(Timestamp(0), |away| away.at),
             arrivals: profile.merges().map_or(&[][..], Merges::arrivals).to_vec(),
-            conversions: Vec::new(),
         }
     }
 
@@ -327,6 +351,7 @@ impl<L: StateReader> Draft<'_, L> {
         profile.inherit_write_times(&other, &stored);
         let orders = other.interactions.as_ref().map(|history| history.orders.clone()).unwrap_or_default();
         let receipts = other.interactions.as_ref().map(|history| history.past_records.clone()).unwrap_or_default();
+        let sides = [&*profile, &other].map(Profile::unnamed_outcomes);
         profile.take_in(other, key_scope(&from))?;
         names.check_bytes(profile)?;
         let fresh = names.fresh();
@@ -341,7 +366,8 @@ impl<L: StateReader> Draft<'_, L> {
 
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         self.log(&id, RecordBody::Merge(from.clone()));
-        self.merge_facts(&id, profile, &orders, &transfer.conversions);
+        self.hear_again(&id, profile, sides);
+        self.merge_facts(&id, profile, &orders);
         self.merge_receipts(profile, &receipts);
         self.follow_links(&id, profile);
 
@@ -366,6 +392,15 @@ impl<L: StateReader> Draft<'_, L> {
         self.arrive(profile, merge.merge, Arriving::Expected, Some(Arriving::Received));
         self.writes.names = fresh;
         Ok(())
+    }
+
+    /// Counts the outcomes of each merged profile in the experiments that only the other one was enrolled in.
+    fn hear_again(&mut self, id: &ProfileId, profile: &mut Profile, sides: [(Vec<Heard>, Experiments); 2]) {
+        let experiments = &mut profile.interactions.get_or_insert_default().experiments;
+        for (outcomes, before) in sides {
+            let converted = outcomes.into_iter().flat_map(|heard| experiments.hear(heard, &before));
+            self.tally(&id.tenant, converted.map(TallyUpdate::Contribution));
+        }
     }
 
     /// Replaces a sealed profile with a link to its target.

@@ -17,6 +17,7 @@ use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, Order, OrderFacts, Source, Unit, UnitState};
+use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
@@ -38,8 +39,6 @@ pub(super) struct Cost {
 pub(super) struct Recorded {
     /// False if the profile already knew all that the fact says.
     pub(super) is_new: bool,
-    /// True if a metric lost its minimum or maximum. An import restores them once, after all of its facts.
-    pub(super) has_lost_extreme: bool,
     /// The flags of a refund.
     pub(super) answer: Responded,
     /// The changes of the reports, for the caller to log.
@@ -91,7 +90,6 @@ impl<L: StateReader> Draft<'_, L> {
 
             after.provisional.retain(|known| fact.claim.is_none_or(|named| named.subject() != known.claim.subject()));
             after.received_at.get_or_insert(self.now());
-            order.candidates.iter().for_each(|candidate| after.add_candidate(candidate.clone()));
             self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);
         }
 
@@ -99,19 +97,16 @@ impl<L: StateReader> Draft<'_, L> {
         let spend = Vec::from_iter(fact.claim.map(|claim| (claim, cost.spend)));
         let recorded = self.store_order(id, profile, (before, after), spend);
 
-        if recorded.has_lost_extreme && fact.is_live() {
-            profile.interactions.get_or_insert_default().restore_extremes(self.now());
-        }
         Ok(Recorded { answer, ..recorded })
     }
 
-    /// Adds claims that may have to wait for their support to the order with this `hash`, and logs those that count now.
-    pub(super) fn record_candidates(
+    /// Adds a claim that may have to wait for its support to the order with this `hash`, and logs it if it counts now.
+    pub(super) fn record_candidate(
         &mut self,
         id: &ProfileId,
         profile: &mut Profile,
         (order, hash): (&Order, u64),
-        candidates: &[Candidate],
+        candidate: Candidate,
     ) {
         let history = profile.interactions.get_or_insert_default();
         if history.is_erased_order(hash) {
@@ -119,7 +114,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let (before, mut after) = history.open_order(order, hash);
-        candidates.iter().for_each(|candidate| after.add_candidate(candidate.clone()));
+        after.add_candidate(candidate);
 
         let recorded = self.store_order(id, profile, (before, after), Vec::new());
         self.log_outcomes(id, recorded.records, Responded::default());
@@ -140,8 +135,8 @@ impl<L: StateReader> Draft<'_, L> {
 
         let history = profile.interactions.get_or_insert_default();
         let is_new = after.facts != before.facts;
-        let (records, has_lost_extreme) = self.book(history, vec![Change { before: vec![before], after, spend }]);
-        Recorded { is_new, has_lost_extreme, records, answer: Responded::default() }
+        let records = self.book(history, vec![Change { before: vec![before], after, spend }]);
+        Recorded { is_new, records, answer: Responded::default() }
     }
 
     /// Links an order to the experiments whose window holds its time, and counts its new `report` for uplift.
@@ -164,11 +159,23 @@ impl<L: StateReader> Draft<'_, L> {
         if origin(before) != Some((source, at)) {
             after.experiments = history.experiments.open_at(at, Provenance { trust: self.trust, is_excess });
         }
+        self.count_for_uplift(id, history, after, report);
+    }
 
+    /// Lets the customer count as converted in the order's experiments, if they measure the outcome of `report`.
+    fn count_for_uplift(
+        &mut self,
+        id: &ProfileId,
+        history: &mut InteractionHistory,
+        order: &OrderFacts,
+        report: &Fact,
+    ) {
+        let Some(at) = order.leading_report().map(|first| first.at) else { return };
         let offer = report.claim.map_or(EVERY_OFFER, |claim| claim.shown.offer);
         let outcome = report.claim.map_or(CONVERSION, |claim| claim.outcome);
-        let conversion = Conversion { offer, order: NonZeroU64::new(after.hash), origin: after.origin };
-        let converted = history.experiments.convert(&after.experiments, conversion, outcome, at);
+
+        let conversion = Conversion { offer, order: NonZeroU64::new(order.hash), origin: order.origin };
+        let converted = history.experiments.convert(&order.experiments, conversion, outcome, at);
         self.tally(&id.tenant, converted.into_iter().map(TallyUpdate::Contribution));
     }
 
@@ -187,14 +194,11 @@ impl<L: StateReader> Draft<'_, L> {
 
         if order.is_mention {
             let candidate = Candidate::new(respond, order, Basis::Mention, self.trust);
-            self.record_candidates(id, profile, (order, order.hash), &[candidate]);
+            self.record_candidate(id, profile, (order, order.hash), candidate);
             return Ok(Responded::default());
         }
 
-        let mut claim = Claim::new(respond.dimensions(), respond.outcome, respond.sentiment);
-        claim.origin = self.origin();
-        claim.proposition = respond.proposition;
-        claim.client_time = respond.client_time;
+        let mut claim = Claim { origin: self.origin(), proposition: respond.proposition, ..respond.claim() };
 
         let mut answer = Responded::default();
         let cost = match order.is_refund() {
@@ -356,13 +360,7 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Adds the orders of a merged profile, whose counters and outcomes `profile` already includes, and attributes the
     /// outcomes of both again. O(facts of both profiles).
-    pub(super) fn merge_facts(
-        &mut self,
-        id: &ProfileId,
-        profile: &mut Profile,
-        incoming: &FactSet,
-        conversions: &[(u64, Candidate)],
-    ) {
+    pub(super) fn merge_facts(&mut self, id: &ProfileId, profile: &mut Profile, incoming: &FactSet) {
         let history = profile.interactions.get_or_insert_default();
         let mut versions = BTreeMap::<u64, Vec<OrderFacts>>::new();
         for order in history.orders.iter().chain(incoming.iter()) {
@@ -383,8 +381,8 @@ impl<L: StateReader> Draft<'_, L> {
         let mut changes = Vec::new();
         for before in versions.into_values() {
             let mut after = before.iter().cloned().reduce(|own, other| own.union(&other)).unwrap_or_default();
-            for (_, conversion) in conversions.iter().filter(|(order, _)| *order == before[0].hash) {
-                after.add_candidate(conversion.clone());
+            if profile.interactions.as_ref().is_some_and(|history| history.repeats_erased_order(&after)) {
+                after = self.withdraw_order(id, profile, after);
             }
 
             // One id may have been enrolled, while the other has ordered.
@@ -396,6 +394,10 @@ impl<L: StateReader> Draft<'_, L> {
                     experiments.open_at(report.at, Provenance { trust: after.origin.source, is_excess });
             }
 
+            for report in after.reports().filter(|report| report.is_live() && report.is_outcome()) {
+                self.count_for_uplift(id, profile.interactions.get_or_insert_default(), &after, report);
+            }
+
             let mut spend = self.accept_candidates(id, profile, &mut after, None);
             spend.extend(self.review_holdouts(id, profile, &mut after));
             if after != before[0] || incoming.contains(after.hash) {
@@ -403,12 +405,17 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
 
-        let history = profile.interactions.get_or_insert_default();
-        let (records, has_lost_extreme) = self.book(history, changes);
-        if has_lost_extreme {
-            history.restore_extremes(self.now());
-        }
+        let records = self.book(profile.interactions.get_or_insert_default(), changes);
         self.log_outcomes(id, records, Responded::default());
+    }
+
+    /// Removes an order's outcomes, and returns the order without facts. Booking it gives back all that it has counted.
+    fn withdraw_order(&mut self, id: &ProfileId, profile: &mut Profile, order: OrderFacts) -> OrderFacts {
+        let is_own = |outcome: &OutcomeFact| outcome.order == NonZeroU64::new(order.hash);
+        while let Some(index) = profile.offer_facts().outcomes().iter().position(is_own) {
+            self.remove_outcome(id, profile, index);
+        }
+        OrderFacts { id: order.id, hash: order.hash, units: order.units, ..OrderFacts::default() }
     }
 
     pub(super) fn log_outcomes(&mut self, id: &ProfileId, records: Vec<LoggedOutcome>, flags: Responded) {

@@ -6,7 +6,7 @@ use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::{Outcome, Refusal};
-use crate::profile::command::past::{PastEntry, PastRecord, PastRecords};
+use crate::profile::command::past::{PastEntry, PastRecord, PastRecords, Total};
 use crate::profile::ledger::event_log::EventFact;
 use crate::profile::ledger::facts::{Claim, Fact, Source, Unit, UnitState};
 use crate::profile::ledger::readings::{Export, Progress};
@@ -18,7 +18,6 @@ use crate::time::Timestamp;
 /// The caches that a command computes again once, after all of its records.
 #[derive(Default)]
 struct Stale {
-    has_lost_extreme: bool,
     /// The offers and times of the removed outcomes.
     outcomes: Vec<(OfferKey, Timestamp)>,
     /// True if an impression was removed.
@@ -46,14 +45,10 @@ impl<L: StateReader> Draft<'_, L> {
             let offers = self.withdraw_mentions(&id, &mut profile);
             let answers = &profile.interactions.get_or_insert_default().answered;
             stale.outcomes.extend(answers.iter().filter(|(offer, _)| offers.contains(offer)));
-            stale.has_lost_extreme |= !offers.is_empty();
         }
 
         let history = profile.interactions.get_or_insert_default();
         history.restore_answers(&stale.outcomes, &past.positive_outcomes);
-        if stale.has_lost_extreme {
-            history.restore_extremes(self.now());
-        }
 
         if records > 0 || has_imports && stale.progress != Progress::None {
             profile.trim_history(self.now(), past.history_ms);
@@ -100,17 +95,11 @@ impl<L: StateReader> Draft<'_, L> {
         if profile.receipts_mut().get(record.digest).is_some_and(|known| known.content != record.content) {
             has_removed = self.remove_record(profile, record.digest, stale)?;
         }
-        Ok(self.count_record(id, profile, record, stale)? || has_removed)
+        Ok(self.count_record(id, profile, record)? || has_removed)
     }
 
     /// Counts a record wherever it is not counted yet, and updates its receipt. Returns true if the profile has changed.
-    fn count_record(
-        &mut self,
-        id: &ProfileId,
-        profile: &mut Profile,
-        record: &PastRecord,
-        stale: &mut Stale,
-    ) -> Result<bool, Refusal> {
+    fn count_record(&mut self, id: &ProfileId, profile: &mut Profile, record: &PastRecord) -> Result<bool, Refusal> {
         let now = self.now();
         let known = profile.receipts_mut().get(record.digest);
         let mut receipt = known.clone().unwrap_or_else(|| record.receipt(now));
@@ -123,9 +112,7 @@ impl<L: StateReader> Draft<'_, L> {
                 return Ok(false);
             }
 
-            let recorded = self.import_order(id, profile, (record, order), at)?;
-            is_new = recorded.is_new;
-            stale.has_lost_extreme |= recorded.has_lost_extreme;
+            is_new = self.import_order(id, profile, (record, order), at)?.is_new;
             receipt.effects.iter_mut().for_each(|effects| effects.note_caps(record, now));
         } else {
             if known.is_none() {
@@ -141,7 +128,7 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(is_new)
     }
 
-    /// Adds an impression or an outcome to the history and to the caps. Returns false for any other record.
+    /// Adds a record to the history and to the caps. Returns false if it can count only in metrics.
     fn add_entry(
         &mut self,
         id: &ProfileId,
@@ -156,10 +143,19 @@ impl<L: StateReader> Draft<'_, L> {
                 return Err(Refusal::ProfileFull);
             }
             history.count_use(cap, window, at);
+            if let PastEntry::Total(Total::CapUses(count)) = record.entry {
+                history.change_uses(cap, at, i64::from(count) - 1);
+            }
         }
 
         match record.entry {
-            PastEntry::None | PastEntry::Event(_) => return Ok(false),
+            PastEntry::None | PastEntry::Event(_) | PastEntry::Total(Total::Metric(_)) => return Ok(false),
+            PastEntry::Total(Total::CapUses(_)) => {}
+            PastEntry::Total(Total::Impressions(counted, count)) => {
+                if !history.fold(&[counted], count, at) {
+                    return Err(Refusal::ProfileFull);
+                }
+            }
             PastEntry::Impression(exposure, value) => {
                 history.note_impression_value(exposure.moved_to(at), value);
                 profile.insert_exposure(exposure.moved_to(at).imported());
@@ -189,7 +185,7 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(is_known)
     }
 
-    /// Removes the records of earlier exports that a later one lacks. Those that may have aged at the exporter stay.
+    /// Removes the records of earlier exports that a later one lacks, or has summarized.
     fn remove_replaced(&mut self, profile: &mut Profile, stale: &mut Stale) {
         let history = profile.interactions.get_or_insert_default();
         let readings = history.past_records.readings().clone();
@@ -235,9 +231,7 @@ impl<L: StateReader> Draft<'_, L> {
         if !incoming.is_empty() {
             profile.receipts_mut().readings_mut().take_in(incoming.readings());
         }
-        if incoming.start().is_some() {
-            profile.interactions.get_or_insert_default().restore_extremes(self.now());
-        }
+        self.has_stale_extremes |= incoming.start().is_some();
     }
 
     /// Takes back what a record has added. Returns false, and changes nothing, if that is no longer known.
@@ -248,6 +242,16 @@ impl<L: StateReader> Draft<'_, L> {
         match stored {
             Stored::Order(hash) => return self.undo_fact(history, (hash, digest), caps, stale),
             Stored::Nowhere => {}
+            Stored::Total(Total::Impressions(counted, count)) => history.unfold(&[counted], count),
+            Stored::Total(Total::CapUses(count)) => {
+                caps.iter().for_each(|cap| history.change_uses(*cap, at, 1 - i64::from(count)));
+            }
+            Stored::Total(Total::Metric(tally)) => {
+                for feed in feeds.iter().step_by(2).filter(|feed| feed.window.still_counts(at, now)) {
+                    self.has_stale_extremes |= history.metrics.subtract(feed, tally, at);
+                }
+                return true;
+            }
             Stored::Event(fingerprint) => history.events.remove(at, fingerprint),
             Stored::Outcome(outcome) => {
                 history.retract_outcome(&OutcomeRecord { at, ..outcome });
@@ -264,7 +268,7 @@ impl<L: StateReader> Draft<'_, L> {
         let history = profile.interactions.get_or_insert_default();
         caps.iter().for_each(|cap| history.uncount_use(*cap, at));
         for feed in feeds.iter().filter(|feed| feed.window.still_counts(at, now)) {
-            stale.has_lost_extreme |= history.metrics.retract(feed, at);
+            self.has_stale_extremes |= history.metrics.retract(feed, at);
         }
         true
     }
@@ -277,7 +281,7 @@ impl<L: StateReader> Draft<'_, L> {
         caps: &[CapKey],
         stale: &mut Stale,
     ) -> bool {
-        let Some(before) = history.orders.get(hash) else { return false };
+        let Some(before) = history.orders.get(hash) else { return history.is_erased_order(hash) };
         let is_meant = |fact: &Fact| !fact.is_live() && fact.message.variant == digest;
         let mut after = before.clone();
         after.facts.retain(|fact| !is_meant(fact));
@@ -301,8 +305,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
         freed[0].iter().for_each(|unit| history.uncount_use(unit.cap, unit.at));
 
-        let (_, has_lost_extreme) = self.book(history, vec![Change { before: vec![before], after, spend: Vec::new() }]);
-        stale.has_lost_extreme |= has_lost_extreme;
+        self.book(history, vec![Change { before: vec![before], after, spend: Vec::new() }]);
         true
     }
 }
@@ -313,6 +316,7 @@ impl PastRecord {
         let stored = match self.entry {
             PastEntry::None => self.order.as_ref().map_or(Stored::Nowhere, |order| Stored::Order(order.hash)),
             PastEntry::Event(_) => Stored::Nowhere,
+            PastEntry::Total(total) => Stored::Total(total),
             PastEntry::Impression(seen, value) => Stored::Impression(seen.moved_to(Timestamp(0)), value),
             PastEntry::Outcome(outcome, _) => Stored::Outcome(OutcomeRecord { at: Timestamp(0), ..outcome }),
         };
@@ -392,16 +396,19 @@ impl InteractionHistory {
     fn fill_metrics(&mut self, record: &PastRecord, receipt: &mut Receipt, at: Timestamp, now: Timestamp) -> bool {
         let feeds =
             Vec::from_iter(record.feeds.iter().filter(|feed| feed.window.contains(at, now) && !receipt.has_fed(feed)));
-        if feeds.is_empty() {
-            return false;
+        let Some(first) = feeds.first() else { return false };
+
+        if let PastEntry::Total(Total::Metric(tally)) = record.entry {
+            self.metrics.add(first, tally, at);
+        } else {
+            feeds.iter().for_each(|feed| self.metrics.feed_unsettled(feed, at));
         }
 
         let Some(effects) = &mut receipt.effects else {
-            feeds.iter().for_each(|feed| self.metrics.feed(feed, at));
+            feeds.iter().for_each(|feed| self.metrics.settle(feed, at));
             receipt.settled.extend(feeds.iter().map(|feed| (feed.metric, feed.generation)));
             return true;
         };
-        feeds.iter().for_each(|feed| self.metrics.feed_order(feed, at));
         effects.feeds.extend(feeds.into_iter().cloned());
 
         if let PastEntry::Event(body) = &record.entry

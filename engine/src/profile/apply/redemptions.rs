@@ -73,9 +73,9 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::CapRefused { offers: vec![respond.offer], caps: Vec::new() });
         }
 
-        if !order.candidates.is_empty() {
+        if let Some(conversion) = &order.conversion {
             let purchase = Order::hash_of(&order.id, None);
-            self.record_candidates(&id, &mut profile, (order, purchase), &order.candidates);
+            self.record_candidate(&id, &mut profile, (order, purchase), (**conversion).clone());
         }
         self.store_profile(id, profile);
         Ok(Outcome::Responded(responded))

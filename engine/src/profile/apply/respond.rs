@@ -10,17 +10,23 @@ use crate::keys::{CapKey, Micros, OfferKey, OptOut};
 use crate::model::settings::Sentiment;
 use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::fact_quota::Write;
+use crate::profile::apply::linking::places::Move;
 use crate::profile::apply::linking::{Joined, Spare};
 use crate::profile::apply::{Outcome, Refusal, Responded};
+use crate::profile::command::planning::Occurrence;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
-use crate::profile::ledger::offer_facts::{Evidence, Implied, OutcomeFact, PropositionFact, PropositionId, Review};
+use crate::profile::ledger::facts::Claim;
+use crate::profile::ledger::offer_facts::{
+    Evidence, Implied, OutcomeFact, OwnCount, PropositionFact, PropositionId, Review,
+};
 use crate::profile::records::{Dimensions, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::{Feed, Trigger};
 use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::KeyKind;
 use crate::profile::tallies::evidence::Observation;
+use crate::profile::tallies::experiments::{Experiments, Heard};
 use crate::time::{Day, Timestamp};
 
 /// The caps that have counted an outcome, each with the account of its unit.
@@ -100,7 +106,7 @@ impl<L: StateReader> Draft<'_, L> {
             let joined = self.join(id, profile, respond, now, &mut answer)?;
             logged.proposition = joined.proposition;
             answer.repeat = joined.confirmed.is_some();
-            charge = self.count(profile, respond, joined, &mut answer);
+            charge = self.count(id, profile, respond, joined, &mut answer);
         } else if repeat && respond.outcome == IMPRESSION && respond.value.is_some() {
             profile.confirm_decisions_impression(respond, now);
         } else if !repeat && respond.holdouts.is_some() {
@@ -117,7 +123,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         // A held-out customer has acted too, although not because of the offer.
         if respond.withheld && respond.outcome != IMPRESSION && respond.opt_out.is_none() {
-            profile.update_metrics(&respond.metrics, Trigger::Itself, now);
+            profile.measure_outcome(respond, !repeat, now);
         }
         if is_heard {
             self.hear(profile, respond);
@@ -154,7 +160,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         earlier.any(|known| known.proposition().is_none())
-            && facts.proposition_for(respond.fact(self.trust, now)).is_none()
+            && facts.proposition_for(respond.fact(self.origin(), now)).is_none()
     }
 
     /// Returns true for an outcome that a page reports without a token, so that anybody may have invented it.
@@ -186,7 +192,7 @@ impl<L: StateReader> Draft<'_, L> {
         // An impression that names its proposition keeps it, so later outcomes of that proposition never imply one.
         let is_shown =
             respond.outcome == IMPRESSION || named_outcomes(profile, respond).any(|known| known.outcome == IMPRESSION);
-        let fact = if is_shown { respond.fact(self.trust, at) } else { respond.implying_fact(self.origin(), at) };
+        let fact = if is_shown { respond.fact(self.origin(), at) } else { respond.implying_fact(self.origin(), at) };
 
         let joined = self.add_outcome(id, profile, fact, answer);
         if let Some(reservations) = reservations {
@@ -259,32 +265,44 @@ impl<L: StateReader> Draft<'_, L> {
     /// Counts a joined outcome without an order in caps, metrics and fatigue, unless it only confirms an implied impression.
     fn count(
         &mut self,
+        id: &ProfileId,
         profile: &mut Profile,
         respond: &Respond,
         mut joined: Joined,
         answer: &mut Responded,
     ) -> Charge {
         let now = self.now();
+        let mut origin = self.origin();
         let mut charge = Charge::default();
-        if respond.outcome != IMPRESSION {
+        let units;
+        let booked = if respond.outcome != IMPRESSION {
             let subject = (respond.offer, joined.proposition, CountEvent::Outcome(respond.outcome));
-            let units;
             (charge, units) = self.use_cap_units(profile, &respond.counts, subject, &mut Vec::new(), answer);
-            if respond.holdouts.is_some() {
-                profile.book_new_outcome(now, units, charge);
-            }
-            profile.update_metrics(&respond.metrics, Trigger::Itself, now);
+            profile.measure_outcome(respond, true, now);
+            Some(charge.booked(now, units))
         } else if let Some((seen, implied)) = &joined.confirmed {
             profile.confirm_impression(*seen, &implied.feeds, respond, now);
+
+            origin = implied.origin;
+            let from = Occurrence::new((*seen).into(), IMPRESSION, None);
+            let moved = Move { from, to: respond.dimensions(), origin, revenue: Micros(0), is_implied: true };
+            let mut booked = implied.booked.clone();
+            booked.iter_mut().for_each(|booked| self.move_booking(id, profile, moved, (booked, joined.proposition)));
+            booked
         } else {
             let shown = joined.newly_shown.or(joined.proposition);
             let subject = (respond.offer, shown, CountEvent::Impression);
-            charge = self.use_cap_units(profile, &respond.counts, subject, &mut joined.spare, answer).0;
+            (charge, units) = self.use_cap_units(profile, &respond.counts, subject, &mut joined.spare, answer);
 
             let seen = respond.dimensions().at(now);
             let value = respond.value.map(|amount| amount.value);
             profile.count_impression(seen, shown, respond.own_feeds());
             profile.interactions.get_or_insert_default().note_impression_value(seen, value);
+            Some(charge.booked(now, units))
+        };
+
+        if respond.proposition.is_none() {
+            profile.book_new_outcome(origin, booked);
         }
         self.return_spare(joined.spare);
 
@@ -299,17 +317,16 @@ impl<L: StateReader> Draft<'_, L> {
     /// Impressions do not count, because only treated customers have them.
     pub(super) fn hear(&mut self, profile: &mut Profile, respond: &Respond) {
         if let Some(interactions) = profile.interactions.as_mut().filter(|_| respond.outcome != IMPRESSION) {
-            let positive = respond.sentiment == Sentiment::Positive;
-            let now = self.now();
-            let value = respond.value.unwrap_or_default().value;
-            let converted = interactions.experiments.hear(
-                respond.offer,
-                (respond.outcome, positive),
-                respond.provenance,
-                self.origin(),
-                value,
-                now,
-            );
+            let heard = Heard {
+                offer: respond.offer,
+                outcome: respond.outcome,
+                positive: respond.sentiment == Sentiment::Positive,
+                value: respond.value.unwrap_or_default().value,
+                provenance: respond.provenance,
+                origin: self.origin(),
+                at: self.now(),
+            };
+            let converted = interactions.experiments.hear(heard, &Experiments::default());
             self.tally(&respond.tenant, converted.into_iter().map(TallyUpdate::Contribution));
         }
     }
@@ -408,6 +425,17 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl Profile {
+    /// Counts an outcome without an order in metrics. If it `is_stored` and names no decision, it may still change its group.
+    fn measure_outcome(&mut self, respond: &Respond, is_stored: bool, now: Timestamp) {
+        if !is_stored || respond.holdouts.is_none() {
+            return self.update_metrics(&respond.metrics, Trigger::Itself, now);
+        }
+
+        let metrics = &mut self.interactions.get_or_insert_default().metrics;
+        metrics.forget(&respond.metrics.deleted);
+        respond.own_feeds().for_each(|feed| metrics.feed_unsettled(feed, now));
+    }
+
     /// Gives an implied impression the place and the value of the `view` that confirms it. It keeps its time and its units.
     /// `counted` are the metrics that have counted it so far.
     fn confirm_impression(&mut self, implied: Exposure, counted: &[Feed], view: &Respond, now: Timestamp) {
@@ -495,26 +523,38 @@ impl Respond {
     }
 
     /// Returns the outcome as a fact at time `at`, without its implied impression.
-    pub(crate) fn fact(&self, trust: Trust, at: Timestamp) -> OutcomeFact {
+    fn fact(&self, origin: Origin, at: Timestamp) -> OutcomeFact {
         let until = self.answerable_until.unwrap_or(at);
         let mut fact = OutcomeFact::new(self.dimensions().at(at), self.outcome, self.proposition, until);
         fact.order = self.order.as_ref().and_then(|order| NonZeroU64::new(order.hash));
-        fact.bind(trust, self.order.is_some());
+        fact.inherited = self.inherited;
+        fact.bind(origin.source, self.order.is_some());
+
+        if self.proposition.is_none() && self.order.is_none() {
+            let value = self.value.map(|amount| amount.value);
+            fact.set_own_count(&OwnCount { origin, value, feeds: self.own_feeds().cloned().collect(), booked: None });
+        }
         fact
+    }
+
+    /// Returns the claim that the outcome makes about its order, without its origin and its proposition.
+    pub(crate) fn claim(&self) -> Claim {
+        let claim = Claim::new(self.dimensions(), self.outcome, self.sentiment);
+        Claim { inherited: self.inherited, client_time: self.client_time, ..claim }
     }
 
     /// Returns the outcome as a fact at time `at`, with the impression that it can imply.
     fn implying_fact(&self, origin: Origin, at: Timestamp) -> OutcomeFact {
         let review = self.holdouts.map(|holdouts| {
             let caps = self.counts.iter().filter(|unit| unit.count_on != CountEvent::Impression).copied().collect();
-            Box::new(Review { holdouts, is_positive: self.sentiment == Sentiment::Positive, caps, booked: None })
+            Box::new(Review { holdouts, is_positive: self.sentiment == Sentiment::Positive, caps })
         });
 
         let mut implied = Implied::new(origin, &self.counts, &self.metrics.feeds);
         Arc::make_mut(&mut implied).revenue = self.revenue();
         Arc::make_mut(&mut implied).review = review;
 
-        let mut fact = self.fact(origin.source, at);
+        let mut fact = self.fact(origin, at);
         fact.implied = Some(implied);
         fact
     }

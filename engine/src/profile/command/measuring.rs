@@ -11,20 +11,20 @@ use crate::expr::meter::condition_steps;
 use crate::expr::{Meter, Spender, readable};
 use crate::keys::{CategoryKey, ChannelKey, CustomerId, MetricKey, Micros, OfferKey, PlacementKey, TenantId};
 use crate::limits::{EVENT_STEPS_MAX, METRIC_GROUP_BYTES};
-use crate::model::Status;
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
 use crate::model::offer::CapWindow;
 use crate::model::settings::currency::Amount;
+use crate::model::{Entity, Status};
 use crate::primitives::counting::{Window, cap_window};
+use crate::profile::command::planning::Occurrence;
 use crate::profile::command::{Event, Idempotency, Respond, ShardOp, Take};
 use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::{Message, Order, OrderReport};
-use crate::profile::records::Dimensions;
 use crate::profile::state::Profile;
 use crate::profile::state::metrics::{Feed, Group, GroupRef, MetricUpdates, Metrics, Trigger, aggregate};
 use crate::profile::state::view::Instant;
-use crate::time::Timestamp;
+use crate::time::{CalendarFrame, Timestamp};
 use crate::value::{Members, Value};
 
 /// The largest absolute number that metrics aggregate. An event with a larger number affects only count metrics.
@@ -118,29 +118,31 @@ pub fn measure_respond(
     ShardOp::Respond(Box::new(respond))
 }
 
-/// Returns the metrics that count the conversion of a redemption's order. A sum reads whatever amount the order turns
-/// out to have. A metric that filters by the value counts only if the order's `amount` is known.
-pub(super) fn feeds_of_conversion(
-    catalog: &TenantCatalog,
-    shown: Dimensions,
-    amount: Option<Amount>,
-    at: &Instant,
-) -> Vec<Feed> {
+/// Returns the metrics that count a stored outcome or an implied impression.
+pub(super) fn feeds_of_occurrence(catalog: &TenantCatalog, occurrence: Occurrence, at: &Instant) -> Vec<Feed> {
+    let Occurrence { shown, outcome, value, follows_order } = occurrence;
+    let Some(name) = catalog.outcomes().word(outcome) else { return Vec::new() };
     let happening = MetricEvent {
-        what: EventKind::Outcome("conversion"),
-        value: Some(amount.unwrap_or_default().value),
+        what: EventKind::Outcome(name),
+        value: value.or(follows_order.then_some(Micros(0))),
         offer: Some(shown.offer),
         category: shown.category,
         channel: Some(shown.channel).filter(|channel| *channel != ChannelKey::NONE),
         placement: Some(shown.placement).filter(|placement| *placement != PlacementKey::NONE),
         properties: None,
     };
-    let mut feeds = Vec::new();
-    feeds_of(catalog, &happening, Trigger::Itself, at, &mut feeds);
 
+    let mut feeds = Vec::new();
+    let trigger = if outcome == IMPRESSION { Trigger::Impression(0) } else { Trigger::Itself };
+    feeds_of(catalog, &happening, trigger, at, &mut feeds);
+    if !follows_order {
+        return feeds;
+    }
+
+    // A metric that filters by the value counts only if the order's amount is known.
     let filters = |feed: &Feed| catalog.metrics().get(feed.metric)?.body.filters.as_ref();
     feeds.retain(|feed| {
-        amount.is_some() || filters(feed).is_none_or(|filters| !filters_by(filters, &|field| field == VALUE))
+        value.is_some() || filters(feed).is_none_or(|filters| !filters_by(filters, &|field| field == VALUE))
     });
 
     // An order's contribution limits each value to the order's amount.
@@ -202,8 +204,7 @@ pub fn measure_event(
     idempotency: Idempotency,
     at: &Instant,
 ) -> Box<Event> {
-    let offer = request.offer.and_then(|offer| catalog.offers().get(offer));
-    let category = offer.and_then(|offer| catalog.categories().key_of(&offer.body.category_id.as_ref()?.0));
+    let category = request.offer.and_then(|offer| catalog.category_of(offer));
     let reported = (&*request.event_type, None, request.value);
     let mut order = request.order.as_ref().map(|report| Order::plan(catalog, report, reported, at.now));
     let happening = MetricEvent {
@@ -327,12 +328,33 @@ pub(super) fn feeds_of(
         else {
             continue;
         };
-        let window = match metric.kept_ms() {
+        feeds.push(Feed::of(row, trigger, group, number, at));
+    }
+}
+
+impl BehavioralMetric {
+    /// Returns the window in which the metric keeps occurrences. `frame` gives the current day, week and month.
+    pub(super) fn kept_window(&self, frame: &CalendarFrame) -> Window {
+        match self.kept_ms() {
             Some(ms) => Window::Rolling { ms },
-            None => cap_window(metric.per, CapWindow::Calendar, &at.frame),
-        };
+            None => cap_window(self.per, CapWindow::Calendar, frame),
+        }
+    }
+}
+
+impl Feed {
+    /// Returns the update of one group of a metric by `number`.
+    pub(super) fn of(
+        row: &Entity<MetricKey, BehavioralMetric>,
+        trigger: Trigger,
+        group: Group,
+        number: Micros,
+        at: &Instant,
+    ) -> Self {
+        let metric = &row.body;
+        let window = metric.kept_window(&at.frame);
         let is_value = metric.aggregation != Aggregation::Count && metric.field == VALUE;
-        feeds.push(Feed { trigger, metric: row.key, generation: metric.generation, group, number, is_value, window });
+        Feed { trigger, metric: row.key, generation: metric.generation, group, number, is_value, window }
     }
 }
 

@@ -7,7 +7,7 @@ use crate::budget::loans::LentTotals;
 use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, OptOut, SchemaKey, TenantId};
 use crate::profile::command::{Idempotency, ShardOp};
-use crate::profile::ledger::facts::{Candidate, Order};
+use crate::profile::ledger::facts::Order;
 use crate::profile::state::merges::{Arrival, LoggedId, MergeId, SealedUnits};
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::{Exposure, InteractionHistory};
@@ -141,8 +141,6 @@ pub struct ProfileTransfer {
     pub sealed_at: Timestamp,
     /// The merges into the profile, which the target inherits.
     pub arrivals: Vec<Arrival>,
-    /// New plans for the conversions of redemptions, by the hash of their order. The leader of the target's shard adds them.
-    pub conversions: Vec<(u64, Candidate)>,
 }
 
 /// An outcome, an event or a patch that has named a merged id, and that another profile counts.

@@ -9,6 +9,7 @@ pub mod past;
 pub mod patch;
 pub mod planning;
 pub mod redemption;
+pub mod summary;
 pub mod trust;
 
 use std::sync::Arc;
@@ -36,7 +37,7 @@ use crate::profile::command::trust::Caller;
 use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::Order;
 use crate::profile::records::state::LogUpdate;
-use crate::profile::records::{DecisionFacts, LoggedSelection};
+use crate::profile::records::{DecisionFacts, Inherited, LoggedSelection};
 use crate::profile::slots::{Slot, SlotKey};
 use crate::profile::state::merges::MergeId;
 use crate::profile::state::metrics::{MetricUpdates, Series};
@@ -497,6 +498,8 @@ pub struct Respond {
     pub customer: CustomerId,
     /// The idempotency key under which the outcome counts once.
     pub idempotency: Idempotency,
+    /// The parts of the place that the caller has not given.
+    pub inherited: Inherited,
     /// The decision and the rank (from 1) of the proposition, if the call had a `recommendationId`.
     pub proposition: Option<(DecisionId, u16)>,
     /// The time of the proposition's decision.

@@ -5,20 +5,23 @@ use bincode::{Decode, Encode};
 use crate::calendar::{Calendar, IsoDate};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
-use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, TenantId};
+use crate::keys::{
+    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, TenantId,
+};
 use crate::limits::PAST_PARTS_PER_COMMAND;
 use crate::model::offer::CapScope;
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::{Window, cap_window};
-use crate::profile::command::CountEvent;
 use crate::profile::command::measuring::{EventKind, MetricEvent, feeds_of, metric_value};
 use crate::profile::command::planning::counted_event;
+use crate::profile::command::summary::Summary;
+use crate::profile::command::{CountEvent, Counted};
 use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::{Claim, Order, OrderReport};
 use crate::profile::ledger::readings::{Export, ExportPosition};
 use crate::profile::records::{Dimensions, Uncounted};
-use crate::profile::state::metrics::{Feed, Trigger};
+use crate::profile::state::metrics::{Feed, Tally, Trigger};
 use crate::profile::state::view::Instant;
 use crate::profile::state::{Exposure, OutcomeRecord};
 use crate::time::{CalendarFrame, DAY_MS, Day, Span, Timestamp};
@@ -45,8 +48,10 @@ pub struct PastRequest<'a> {
     pub order: Option<OrderReport>,
     /// The name of the outcome, or the type of the event.
     pub kind: EventKind<'a>,
-    /// The offer. An outcome without one counts only in metrics.
+    /// The offer. Of the outcomes, only the impression of a deleted offer has none.
     pub offer: Option<OfferKey>,
+    /// The offer's category at the time of the record; `None` for today's.
+    pub category: Option<CategoryKey>,
     /// The creative that was shown.
     pub creative: Option<CreativeKey>,
     /// The channel.
@@ -125,6 +130,16 @@ pub(crate) enum PastEntry {
     /// An outcome, and whether it is positive.
     Outcome(OutcomeRecord, bool),
     Event(EventBody),
+    Total(Total),
+}
+
+/// The numbers of a [`Summary`]. Its record names the cap or the metric.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(crate) enum Total {
+    Impressions(Counted, u32),
+    CapUses(u32),
+    /// The record has a feed with the tally's minimum, and one with its maximum.
+    Metric(Tally),
 }
 
 impl PastRecord {
@@ -140,6 +155,7 @@ impl PastRecord {
             day,
             kind,
             offer,
+            category,
             creative,
             channel,
             placement,
@@ -148,15 +164,15 @@ impl PastRecord {
             order,
             withheld,
         } = request;
-        let row = offer.and_then(|offer| catalog.offers().get(offer));
-        let category = row.and_then(|row| catalog.categories().key_of(&row.body.category_id.as_ref()?.0));
+        let category = category.or_else(|| catalog.category_of(offer?));
         let mut entry = PastEntry::None;
         let mut claim = None;
         let mut caps = Vec::new();
         let mut feeds = Vec::new();
-        if let (EventKind::Outcome(word), Some(offer)) = (kind, offer)
+        if let EventKind::Outcome(word) = kind
             && let Some(outcome) = catalog.outcomes().get(word)
         {
+            let offer = offer.unwrap_or(OfferKey::NONE);
             if !withheld {
                 caps = profile_caps(catalog, (offer, placement), outcome.key, &now.frame);
             }
@@ -199,6 +215,25 @@ impl PastRecord {
         caps.retain(|(_, window)| may_contain(*window, latest, now.now));
         feeds.retain(|feed| may_contain(feed.window, latest, now.now));
         PastRecord { digest, content, export, position, is_deleted, at, day, entry, caps, feeds, order, claim }
+    }
+
+    /// Makes a record that counts nothing so far stand for `summary`. O(caps of the offer).
+    pub fn summarize(&mut self, catalog: &TenantCatalog, summary: Summary, now: &Instant) {
+        let total = match summary {
+            Summary::Impressions(counted, count) => Total::Impressions(counted, count),
+            Summary::CapUses(offer, cap, count) => {
+                let named = catalog.caps(offer).iter().filter(|known| known.cap == cap);
+                self.caps = named.map(|cap| (cap.cap, cap_window(cap.per, cap.window, &now.frame))).collect();
+                Total::CapUses(count)
+            }
+            Summary::Metric(metric, group, tally) => {
+                let row = catalog.metrics().get(metric).filter(|row| row.body.is_counting());
+                let feed = |number| Some(Feed::of(row?, Trigger::Itself, group.clone(), number, now));
+                self.feeds = [tally.least, tally.most].into_iter().filter_map(feed).collect();
+                Total::Metric(tally)
+            }
+        };
+        self.entry = PastEntry::Total(total);
     }
 
     /// Returns the time at which the record counts. It is never after `now`.

@@ -1,25 +1,27 @@
 //! Determines which of the catalog's caps an outcome counts on. The leader plans this; `apply` checks it again.
 
+use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::outcomes::{CONVERSION, IMPRESSION, REDEMPTION};
 use crate::catalog::tenant::TenantCatalog;
-use crate::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut, OutcomeKey, PlacementKey, TenantId};
+use crate::keys::{
+    CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OptOut, OutcomeKey, PlacementKey, TenantId,
+};
 use crate::model::offer::{CapScope, CountOn, OfferKind};
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::cap_window;
-use crate::profile::command::measuring::feeds_of_conversion;
-use crate::profile::command::merge::ProfileTransfer;
+use crate::profile::command::measuring::feeds_of_occurrence;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Holdouts, Idempotency, Respond, TakeAccount};
 use crate::profile::ledger::facts::{Basis, Candidate, Fact, Message, Order, OrderFacts, OrderReport};
 use crate::profile::ledger::offer_facts::OutcomeFact;
-use crate::profile::records::Dimensions;
+use crate::profile::records::{Dimensions, Inherited};
 use crate::profile::state::Profile;
 use crate::profile::state::backfill::Backfill;
-use crate::profile::state::metrics::MetricUpdates;
+use crate::profile::state::metrics::{Feed, MetricUpdates};
 use crate::profile::state::view::{EscrowView, Instant};
 use crate::profile::store::access::ProfileId;
 use crate::profile::tallies::evidence_rules::Provenance;
@@ -99,50 +101,24 @@ pub fn plan_respond(
     let holdouts = (!is_certain && order.is_none() && request.opt_out.is_none())
         .then(|| if is_under_global_holdout(catalog, request.offer) { Holdouts::All } else { Holdouts::OfFlows });
 
+    let mut inherited = Inherited::default();
     if let Some(profile) = profile {
         let known = order.as_ref().and_then(|order| profile.order(order.hash)).unwrap_or_default();
         let arrived_at = known.received_at.unwrap_or(at.now);
         request.withheld |= was_withheld(catalog, profile, (&request, &known), arrived_at);
-        request.inherit_place(profile, order.is_some(), arrived_at);
+        inherited = request.inherit_place(profile, order.is_some(), arrived_at);
     }
 
-    let offer = catalog.offers().get(request.offer);
-    let category = offer
-        .and_then(|offer| offer.body.category_id.as_ref())
-        .and_then(|category| catalog.categories().key_of(&category.0));
-    let counts = catalog
-        .caps(request.offer)
-        .iter()
-        .filter(|cap| cap.placement.is_none_or(|placement| placement == request.placement))
-        .filter_map(|cap| Some((cap, counted_event(catalog, cap)?)))
-        .filter(|(_, event)| match event {
-            CountEvent::Decision => false,
-            CountEvent::Impression => true,
-            CountEvent::Outcome(outcome) => *outcome == request.outcome,
-        })
-        .map(|(cap, count_on)| {
-            let mut account = take_account(escrow, cap, at);
-            if let (TakeAccount::Profile { limit, window }, Some(profile), true) =
-                (&mut account, profile, cap.is_backfilled)
-            {
-                let backfill = Backfill {
-                    cap: cap.cap,
-                    offer: request.offer,
-                    placement: cap.placement,
-                    count_on,
-                    return_on_refund: cap.return_on_refund,
-                };
-                *limit = limit.saturating_sub(backfill.uses(profile, *window, at.now));
-            }
-            CapTake { cap: cap.cap, account, count_on, expires_at: at.now }
-        })
-        .collect();
+    let category = catalog.category_of(request.offer);
+    let events = [CountEvent::Impression, CountEvent::Outcome(request.outcome)];
+    let counts = plan_caps(catalog, (profile, escrow), (request.offer, request.placement), &events, at);
 
     let window_end = at.now.plus_ms(catalog.outcome_window_ms());
     Respond {
         tenant: request.tenant,
         customer: request.customer,
         idempotency: request.idempotency,
+        inherited,
         proposition: request.proposition.map(|of| (of.decision, of.rank)),
         decided_at: request.proposition.map(|of| of.decided_at),
         answerable_until: Some(request.proposition.map_or(window_end, |of| of.answerable_until)),
@@ -167,27 +143,106 @@ pub fn plan_respond(
     }
 }
 
-impl RespondRequest {
-    /// Completes the place of an outcome that names no proposition from the one that it joins at time `at`.
-    fn inherit_place(&mut self, profile: &Profile, has_order: bool, at: Timestamp) {
-        if self.proposition.is_some() || self.withheld || self.outcome == REDEMPTION {
-            return;
-        }
+/// Returns one unit of each of the offer's caps that counts one of the `events` in this placement.
+fn plan_caps(
+    catalog: &TenantCatalog,
+    (profile, escrow): (Option<&Profile>, &dyn EscrowView),
+    (offer, placement): (OfferKey, PlacementKey),
+    events: &[CountEvent],
+    at: &Instant,
+) -> Vec<CapTake> {
+    let plan = |cap: &CapDefinition| {
+        let count_on = counted_event(catalog, cap).filter(|event| events.contains(event))?;
+        let mut account = take_account(escrow, cap, at);
 
-        let RespondRequest { offer, creative, channel, placement, .. } = *self;
-        let mut shown = Dimensions { offer, category: None, creative, channel, placement };
-        let mut outcome = OutcomeFact::new(shown.at(at), self.outcome, None, at);
-        outcome.bind(self.provenance.trust, has_order);
-
-        if let Some(proposition) = profile.offer_facts().proposition_for(outcome) {
-            shown.inherit(proposition.shown.into());
-            Dimensions { creative: self.creative, channel: self.channel, placement: self.placement, .. } = shown;
+        if let (TakeAccount::Profile { limit, window }, Some(profile), true) =
+            (&mut account, profile, cap.is_backfilled)
+        {
+            let CapDefinition { placement, return_on_refund, .. } = *cap;
+            let backfill = Backfill { cap: cap.cap, offer, placement, count_on, return_on_refund };
+            *limit = limit.saturating_sub(backfill.uses(profile, *window, at.now));
         }
+        Some(CapTake { cap: cap.cap, account, count_on, expires_at: at.now })
+    };
+
+    let in_placement = catalog.caps(offer).iter().filter(|cap| cap.placement.is_none_or(|only| only == placement));
+    in_placement.filter_map(plan).collect()
+}
+
+/// Returns the offer's caps that keep their unit after a refund.
+fn kept_caps(catalog: &TenantCatalog, offer: OfferKey) -> Vec<CapKey> {
+    catalog.caps(offer).iter().filter(|cap| !cap.return_on_refund).map(|cap| cap.cap).collect()
+}
+
+/// An outcome or an implied impression, as far as caps and metrics select it.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct Occurrence {
+    pub(crate) shown: Dimensions,
+    pub(crate) outcome: OutcomeKey,
+    pub(crate) value: Option<Micros>,
+    /// True for the conversion of a redemption, which is worth whatever its order turns out to be.
+    pub(crate) follows_order: bool,
+}
+
+impl Occurrence {
+    pub(crate) fn new(shown: Dimensions, outcome: OutcomeKey, value: Option<Micros>) -> Self {
+        Occurrence { shown, outcome, value, follows_order: false }
+    }
+
+    pub(crate) fn event(&self) -> CountEvent {
+        if self.outcome == IMPRESSION { CountEvent::Impression } else { CountEvent::Outcome(self.outcome) }
     }
 }
 
-/// Plans the conversion that the redemption of an offer's code waits for. `order` is the redemption or a report of
-/// its order, and `value` is the order's amount if it is known.
+/// The caps and the metrics that count a stored fact, which may begin to count or change its place long after its arrival.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Plan {
+    pub(crate) occurrence: Occurrence,
+    pub(crate) caps: Vec<CapTake>,
+    /// The offer's caps that have `returnOnRefund: false`.
+    pub(crate) kept_caps: Vec<CapKey>,
+    pub(crate) feeds: Vec<Feed>,
+}
+
+impl Plan {
+    /// Returns the plan that `catalog` has for the same occurrence; `None` if it is this one. O(caps of the offer + metrics).
+    pub fn renewed(
+        &self,
+        catalog: &TenantCatalog,
+        state: (Option<&Profile>, &dyn EscrowView),
+        at: &Instant,
+    ) -> Option<Plan> {
+        let occurrence = self.occurrence;
+        let Dimensions { offer, placement, .. } = occurrence.shown;
+        let caps = plan_caps(catalog, state, (offer, placement), &[occurrence.event()], at);
+        let feeds = feeds_of_occurrence(catalog, occurrence, at);
+
+        let terms = |unit: &CapTake| (unit.cap, unit.account);
+        let is_same = caps.iter().map(terms).eq(self.caps.iter().map(terms)) && feeds == self.feeds;
+        (!is_same).then(|| Plan { occurrence, caps, kept_caps: kept_caps(catalog, offer), feeds })
+    }
+}
+
+impl RespondRequest {
+    /// Completes the place of an outcome that names no proposition from the one that it joins at time `at`.
+    fn inherit_place(&mut self, profile: &Profile, has_order: bool, at: Timestamp) -> Inherited {
+        if self.proposition.is_some() || self.withheld || self.outcome == REDEMPTION {
+            return Inherited::default();
+        }
+
+        let RespondRequest { offer, creative, channel, placement, .. } = *self;
+        let given = Dimensions { offer, category: None, creative, channel, placement };
+        let mut outcome = OutcomeFact::new(given.at(at), self.outcome, None, at);
+        outcome.bind(self.provenance.trust, has_order);
+
+        let proposed = profile.offer_facts().proposition_for(outcome).map(|proposition| proposition.shown.into());
+        let (shown, inherited) = given.linked(Inherited::default(), proposed);
+        Dimensions { creative: self.creative, channel: self.channel, placement: self.placement, .. } = shown;
+        inherited
+    }
+}
+
+/// Plans the conversion that the redemption of an offer's code waits for. `value` is the order's amount if it is known.
 pub(crate) fn plan_conversion(
     catalog: &TenantCatalog,
     (profile, escrow): (Option<&Profile>, &dyn EscrowView),
@@ -217,7 +272,8 @@ pub(crate) fn plan_conversion(
 
     let mut respond = plan_respond(catalog, profile, escrow, request, at);
     respond.counts.retain(|unit| unit.count_on != CountEvent::Impression);
-    respond.metrics.feeds = feeds_of_conversion(catalog, respond.dimensions(), value, at);
+    let conversion = Occurrence::new(respond.dimensions(), CONVERSION, value.map(|amount| amount.value));
+    respond.metrics.feeds = feeds_of_occurrence(catalog, Occurrence { follows_order: true, ..conversion }, at);
     Some(Candidate::new(&respond, respond.order.as_ref()?, Basis::Redemption(at.now), Trust::Key))
 }
 
@@ -309,8 +365,7 @@ impl Order {
             ..Message::default()
         };
 
-        let caps = offer.into_iter().flat_map(|offer| catalog.caps(offer));
-        let kept_caps = caps.filter(|cap| !cap.return_on_refund).map(|cap| cap.cap).collect();
+        let kept_caps = offer.map(|offer| kept_caps(catalog, offer)).unwrap_or_default();
         Box::new(Order {
             id: report.id.as_str().into(),
             hash,
@@ -321,45 +376,8 @@ impl Order {
             promise: None,
             names_ghost: false,
             is_mention: report.is_mention && offer.is_some(),
-            candidates: Vec::new(),
+            conversion: None,
         })
-    }
-
-    /// Plans the conversions that the order's earlier redemptions wait for, now that its amount is known.
-    pub fn plan_candidates(
-        &mut self,
-        catalog: &TenantCatalog,
-        (id, profile): (&ProfileId, Option<&Profile>),
-        escrow: &dyn EscrowView,
-        at: &Instant,
-    ) {
-        let known = profile.and_then(|profile| profile.order(self.hash)).filter(|_| !self.is_refund());
-        let waiting = known.iter().flat_map(|known| &known.candidates).filter(|waiting| waiting.is_redemption());
-        let plan = |waiting: &Candidate| {
-            plan_conversion(catalog, (profile, escrow), (id, self), (waiting.claim.shown, self.message.amount), at)
-        };
-        self.candidates = waiting.filter_map(plan).collect();
-    }
-}
-
-impl ProfileTransfer {
-    /// Selects the metrics of each waiting redemption's conversion again, if the merge with `target` completes its order.
-    /// A metric that filters by the value could not be selected without the order's amount.
-    pub fn plan_conversions(&mut self, catalog: &TenantCatalog, target: &Profile, at: &Instant) {
-        let incoming = self.interactions.iter().flat_map(|history| history.orders.iter());
-        let shared = incoming.filter_map(|order| Some(target.order(order.hash)?.union(&order)));
-
-        let mut conversions = Vec::new();
-        for order in shared {
-            let Some(report) = order.leading_report() else { continue };
-            for waiting in order.candidates.iter().filter(|waiting| waiting.is_redemption()) {
-                let feeds = feeds_of_conversion(catalog, waiting.claim.shown, report.message.amount, at);
-                if feeds != waiting.feeds {
-                    conversions.push((order.hash, Candidate { feeds, ..waiting.clone() }));
-                }
-            }
-        }
-        self.conversions = conversions;
     }
 }
 

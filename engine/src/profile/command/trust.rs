@@ -4,6 +4,7 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, SiteRowKey};
 use crate::model::settings::SourceKind;
+use crate::profile::command::planning::Plan;
 use crate::time::Day;
 
 /// The proof of identity behind a call. The decision log and the reports show it as the *source*.
@@ -44,7 +45,7 @@ impl Trust {
 
 /// The caller of a command, with the values that the leader derived from the catalog. The default value stands
 /// for a command that the cluster issued itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Caller {
     /// The caller's proof of identity.
     pub trust: Trust,
@@ -58,6 +59,8 @@ pub struct Caller {
     pub fact_bytes: Option<u32>,
     /// The visitors to evict, so that the command fits within the tenant's quotas.
     pub evictions: Option<Box<Evictions>>,
+    /// The present caps and metrics of the stored facts that the command counts or moves, unless those facts have them.
+    pub plans: Vec<Plan>,
 }
 
 /// The visitors and keys that a command drops to make room. The leader chooses them, so replicas need no quotas.

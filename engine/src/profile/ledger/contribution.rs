@@ -12,7 +12,7 @@ use crate::limits::PAGE_ORDERS_PER_DAY;
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::{Amount, Currency};
 use crate::profile::ledger::facts::{Basis, Claim, Fact, OrderFacts, RefundId, Source, largest};
-use crate::profile::records::{Origin, Uncounted};
+use crate::profile::records::Origin;
 use crate::profile::state::OutcomeRecord;
 use crate::profile::state::metrics::Feed;
 use crate::profile::tallies::experiments::{EVERY_OFFER, ExperimentId, PackedOrigin, Reaction};
@@ -183,6 +183,9 @@ impl OrderFacts {
 /// Returns what the facts of an order count. Budgets, reports and experiments see only its live facts.
 pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
     let mut counts = Contribution::default();
+    if order.facts.is_empty() {
+        return counts;
+    }
     if !order.is_redemption() {
         counts.add_purchase(order.facts.iter(), &order.experiments, order.origin);
         return counts;
@@ -447,7 +450,7 @@ impl<'a> Balance<'a> {
         let record = |fact: &Fact, claim: Claim| OutcomeRecord {
             client_lag_ms: claim.client_time.map_or(0, |sent_at| fact.at.since_ms(sent_at)),
             over_cap: claim.is_over_cap,
-            repeat: claim.uncounted == Some(Uncounted::Repeat),
+            repeat: claim.is_repeat(),
             has_order: true,
             withheld: claim.is_withheld(),
             ..OutcomeRecord::new(fact.at, claim.shown, claim.outcome)

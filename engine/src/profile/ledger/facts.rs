@@ -12,7 +12,7 @@ use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, DecisionId, Respond, TakeAccount};
-use crate::profile::records::{Dimensions, Origin, Uncounted};
+use crate::profile::records::{Dimensions, Inherited, Origin, Uncounted};
 use crate::profile::state::codes::Promise;
 use crate::profile::state::metrics::{Feed, Trigger};
 use crate::profile::tallies::experiments::ExperimentId;
@@ -62,8 +62,8 @@ pub struct Order {
     pub is_mention: bool,
     /// True if the sender named a decision that withheld the offer, which no merge can change.
     pub names_ghost: bool,
-    /// The conversions that the order's redemptions wait for, as planned under the current catalog.
-    pub candidates: Vec<Candidate>,
+    /// The conversion that a redemption gives its offer, once a server reports the order.
+    pub conversion: Option<Box<Candidate>>,
 }
 
 /// A claim that waits for its support: a redemption for its order, or a mention for an earlier contact with the offer.
@@ -155,6 +155,8 @@ pub struct Fact {
 pub struct Claim {
     /// The offer, and where it was shown.
     pub shown: Dimensions,
+    /// The parts of that place that come from the claim's proposition.
+    pub(crate) inherited: Inherited,
     /// The source and the day of a live report.
     pub origin: Origin,
     /// The outcome type.
@@ -186,6 +188,13 @@ pub(crate) struct Unit {
     /// True if the cap has `returnOnRefund: false`.
     pub(crate) is_kept: bool,
     pub(crate) state: UnitState,
+}
+
+impl Unit {
+    /// Returns a unit of the planned cap that is yet to be taken, and that a refund returns.
+    pub(crate) fn idle(offer: OfferKey, planned: &CapTake, at: Timestamp, source: Trust) -> Self {
+        Unit { offer, cap: planned.cap, account: planned.account, at, source, is_kept: false, state: UnitState::Idle }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -270,10 +279,9 @@ impl Order {
 impl Candidate {
     /// Returns the claim that `respond` makes about its order, on behalf of `source`.
     pub(crate) fn new(respond: &Respond, order: &Order, basis: Basis, source: Trust) -> Self {
-        let mut claim = Claim::new(respond.dimensions(), respond.outcome, respond.sentiment);
+        let mut claim = respond.claim();
         claim.basis = basis;
         claim.origin.source = source;
-        claim.client_time = respond.client_time;
         claim.uncounted = respond.withheld.then_some(Uncounted::Holdout);
 
         Candidate {
@@ -297,6 +305,7 @@ impl Claim {
     pub(crate) fn new(shown: Dimensions, outcome: OutcomeKey, sentiment: Sentiment) -> Self {
         Claim {
             shown,
+            inherited: Inherited::default(),
             origin: Origin::default(),
             outcome,
             sentiment,
@@ -311,6 +320,11 @@ impl Claim {
     /// Returns the offer and the outcome type. An order counts once for each such pair.
     pub(crate) fn subject(&self) -> (OfferKey, OutcomeKey) {
         (self.shown.offer, self.outcome)
+    }
+
+    /// Returns true if an earlier report has made the same claim.
+    pub(crate) fn is_repeat(&self) -> bool {
+        self.uncounted == Some(Uncounted::Repeat)
     }
 
     /// Returns true if a holdout kept the offer from the customer.
@@ -357,7 +371,7 @@ impl Fact {
     }
 
     /// Adds what a repeat of this report knows: a larger amount, further metrics, and a claim that counts.
-    fn absorb(&mut self, repeat: Fact) {
+    fn absorb(&mut self, mut repeat: Fact) {
         self.message.is_purchase |= repeat.message.is_purchase;
 
         let mut priced = Vec::from_iter([&self.message, &repeat.message].into_iter().filter(|of| of.amount.is_some()));
@@ -368,15 +382,22 @@ impl Fact {
 
         let is_counted = |claim: Option<Claim>| claim.is_some_and(|claim| claim.uncounted.is_none());
         let basis = self.claim.iter().chain(&repeat.claim).map(|claim| claim.basis).min();
+        let is_elsewhere = self.claim.zip(repeat.claim).is_some_and(|(own, other)| own.shown != other.shown);
         if is_counted(repeat.claim) && !is_counted(self.claim) {
             self.claim = repeat.claim;
+            std::mem::swap(&mut self.feeds, &mut repeat.feeds);
         }
         self.claim = self.claim.zip(basis).map(|(claim, basis)| Claim { basis, ..claim });
 
+        // An order counts in one place, so a repeat from another place selects no further metric or group.
         for feed in repeat.feeds {
-            match self.feeds.iter_mut().find(|known| known.series() == feed.series()) {
+            let is_same = |known: &Feed| match is_elsewhere {
+                true => (known.metric, known.generation) == (feed.metric, feed.generation),
+                false => known.series() == feed.series(),
+            };
+            match self.feeds.iter_mut().find(|known| is_same(known)) {
                 Some(known) => known.number = known.number.max(feed.number),
-                None => self.feeds.push(feed),
+                None => self.feeds.extend((!is_elsewhere).then_some(feed)),
             }
         }
     }

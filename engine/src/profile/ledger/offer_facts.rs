@@ -12,12 +12,13 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use crate::catalog::outcomes::IMPRESSION;
+use crate::codec;
 use crate::collections::SortDyn;
 use crate::keys::{CapKey, ChannelKey, Micros, OfferKey, OutcomeKey};
 use crate::limits::UNJOINED_PROPOSITIONS_PER_PROFILE;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, DecisionId, Holdouts, TakeAccount};
-use crate::profile::records::{Origin, Uncounted};
+use crate::profile::records::{Dimensions, Inherited, Origin, Uncounted};
 use crate::profile::state::Exposure;
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::room::kept;
@@ -67,6 +68,7 @@ pub struct OutcomeFact {
     pub is_named: bool,
     /// True if the outcome may join only propositions of its own channel.
     pub(crate) is_bound: bool,
+    pub(crate) inherited: Inherited,
     /// True for an impression that its decision has implied, until a view gives it a value.
     pub(crate) awaits_value: bool,
     /// The hash of the outcome's order.
@@ -75,6 +77,8 @@ pub struct OutcomeFact {
     pub(crate) until: Timestamp,
     /// `None` if the outcome can never imply an impression.
     pub(crate) implied: Option<Arc<Implied>>,
+    /// An encoded [`OwnCount`], which takes a tenth of its decoded size. The pointer is thin, because most outcomes have none.
+    own: Option<Arc<Box<[u8]>>>,
     /// Orders the propositions and outcomes of one millisecond.
     sequence: u16,
     decision: DecisionId,
@@ -98,15 +102,24 @@ pub(crate) struct Implied {
     pub(crate) review: Option<Box<Review>>,
 }
 
-/// The plan and the cost of an outcome that names no order and no decision, from which a merge counts or withdraws it.
+/// What an outcome has counted by itself, so that a later fact can move or withdraw it.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct OwnCount {
+    pub(crate) origin: Origin,
+    pub(crate) value: Option<Micros>,
+    /// The metrics that have counted the outcome.
+    pub(crate) feeds: Vec<Feed>,
+    /// `None` while the outcome is withheld.
+    pub(crate) booked: Option<Booked>,
+}
+
+/// The plan of an outcome that names no order and no decision, from which a merge counts it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Review {
     pub(crate) holdouts: Holdouts,
     pub(crate) is_positive: bool,
     /// The caps that count the outcome itself.
     pub(crate) caps: Vec<CapTake>,
-    /// `None` while the outcome is withheld.
-    pub(crate) booked: Option<Booked>,
 }
 
 /// The time and the cap units of a counted outcome or implied impression, which its withdrawal gives back.
@@ -170,10 +183,12 @@ impl OutcomeFact {
             outcome,
             is_named,
             is_bound: false,
+            inherited: Inherited::default(),
             awaits_value: false,
             order: None,
             until,
             implied: None,
+            own: None,
             sequence: u16::MAX,
             decision,
             rank,
@@ -185,9 +200,10 @@ impl OutcomeFact {
         (self.rank > 0).then_some((self.decision, self.rank))
     }
 
-    /// Binds the outcome to its channel. A page speaks only for its own, but a purchase may follow an offer on any.
+    /// Binds the outcome to the channel that it names. A page speaks only for its own, but a purchase may follow an offer on any.
     pub(crate) fn bind(&mut self, sender: Trust, has_order: bool) {
-        self.is_bound = sender != Trust::Key || !has_order && self.shown.channel != ChannelKey::NONE;
+        let names_channel = self.shown.channel != ChannelKey::NONE && !self.inherited.channel;
+        self.is_bound = sender != Trust::Key || !has_order && names_channel;
     }
 
     pub(crate) fn link(&mut self, proposition: Option<PropositionId>) {
@@ -203,11 +219,19 @@ impl OutcomeFact {
         self.implied.as_ref()?.review.as_deref()
     }
 
-    /// Notes the cost of an outcome that a merge can withdraw.
-    pub(crate) fn book_itself(&mut self, booked: Option<Booked>) {
-        if let Some(review) = self.implied.as_mut().and_then(|implied| Arc::make_mut(implied).review.as_mut()) {
-            review.booked = booked;
-        }
+    /// Returns what the outcome has counted by itself; `None` if it names a decision or an order.
+    pub(crate) fn own_count(&self) -> Option<OwnCount> {
+        codec::decode("an outcome", self.own.as_deref()?).ok()
+    }
+
+    /// Returns the occurrences that a move can take back from metrics, each with its time.
+    pub(crate) fn occurrences(&self) -> impl Iterator<Item = (Feed, Timestamp)> + use<> {
+        let at = self.shown.at();
+        self.own_count().into_iter().flat_map(|own| own.feeds).map(move |feed| (feed, at))
+    }
+
+    pub(crate) fn set_own_count(&mut self, own: &OwnCount) {
+        self.own = Some(Arc::new(codec::encode(own).into()));
     }
 
     /// Returns true if the outcome is an impression, or implies one.
@@ -220,7 +244,7 @@ impl OutcomeFact {
     }
 
     fn weight(&self) -> usize {
-        let beyond = self.implied.as_deref().map_or(0, |implied| {
+        let implied = self.implied.as_deref().map_or(0, |implied| {
             let groups = implied.feeds.iter().filter_map(|feed| feed.group.property.as_deref()).map(str::len);
             let units = implied.booked.as_ref().map_or(0, |booked| size_of_val(booked.units.as_slice()));
             size_of::<Implied>()
@@ -229,11 +253,9 @@ impl OutcomeFact {
                 + groups.sum::<usize>()
                 + units
         });
-        let review = self.review().map_or(0, |review| {
-            let units = review.booked.as_ref().map_or(0, |booked| size_of_val(booked.units.as_slice()));
-            size_of::<Review>() + size_of_val(review.caps.as_slice()) + units
-        });
-        size_of::<OutcomeFact>() + beyond + review
+        let own = self.own.as_deref().map_or(0, |bytes| size_of_val(bytes) + bytes.len());
+        let review = self.review().map_or(0, |review| size_of::<Review>() + size_of_val(review.caps.as_slice()));
+        size_of::<OutcomeFact>() + implied + own + review
     }
 }
 
@@ -268,6 +290,11 @@ impl OfferFacts {
 
     pub(crate) fn proposition(&self, offer: OfferKey, id: PropositionId) -> Option<&PropositionFact> {
         self.propositions.iter().rfind(|known| known.id() == id && known.shown.offer == offer)
+    }
+
+    /// Returns the place of a proposition; `None` if there is none.
+    pub(crate) fn place_of(&self, offer: OfferKey, id: Option<PropositionId>) -> Option<Dimensions> {
+        Some(self.proposition(offer, id?)?.shown.into())
     }
 
     pub(crate) fn proposition_mut(&mut self, offer: OfferKey, id: PropositionId) -> Option<&mut PropositionFact> {
@@ -381,25 +408,29 @@ impl OfferFacts {
         self.propositions.iter().map(|proposition| proposition.until).chain(of_outcomes).min()
     }
 
-    /// Drops the facts whose outcome window has ended. Returns true if there were any.
-    pub(crate) fn lapse(&mut self, now: Timestamp) -> bool {
-        if self.due().is_none_or(|due| now < due) {
-            return false;
-        }
+    /// Drops the facts whose outcome window has ended. Returns the outcomes among them; `None` if no fact was due.
+    pub(crate) fn lapse(&mut self, now: Timestamp) -> Option<Vec<OutcomeFact>> {
+        self.due().filter(|due| *due <= now)?;
 
-        self.drop_propositions(|proposition| proposition.until <= now);
-        self.change_outcomes(|list| list.retain(|outcome| outcome.rank > 0 || now < outcome.until));
-        self.change_withheld(|list| list.retain(|outcome| now < outcome.until));
-        true
+        let mut gone = self.drop_propositions(|proposition| proposition.until <= now);
+        self.change_outcomes(|list| {
+            gone.extend(list.extract_if(.., |outcome| outcome.rank == 0 && outcome.until <= now))
+        });
+        self.change_withheld(|list| gone.extend(list.extract_if(.., |outcome| outcome.until <= now)));
+        Some(gone)
     }
 
     /// Drops propositions together with their outcomes, which leaves the attribution of all other outcomes unchanged.
-    fn drop_propositions(&mut self, mut goes: impl FnMut(&PropositionFact) -> bool) {
+    /// Returns those outcomes.
+    fn drop_propositions(&mut self, mut goes: impl FnMut(&PropositionFact) -> bool) -> Vec<OutcomeFact> {
         let gone = self.propositions.extract_if(.., |proposition| goes(proposition));
         let joined: BTreeSet<_> = gone.filter(|gone| gone.is_joined).map(|gone| Some(gone.id())).collect();
+
+        let mut outcomes = Vec::new();
         if !joined.is_empty() {
-            self.change_outcomes(|list| list.retain(|outcome| !joined.contains(&outcome.proposition())));
+            self.change_outcomes(|list| outcomes.extend(list.extract_if(.., |of| joined.contains(&of.proposition()))));
         }
+        outcomes
     }
 
     /// Drops old propositions without an outcome, if there are many. Returns true if it has dropped any.

@@ -28,7 +28,7 @@ pub struct ExportPosition {
     pub kind: Range<u32>,
     /// The number of lines in the reading.
     pub total: u32,
-    /// Records before this time may have left the exporter's history through age.
+    /// Records before this time may have left the exporter's history through age. The reading's summaries count them.
     pub since: Timestamp,
 }
 
@@ -63,6 +63,9 @@ pub(crate) enum Progress {
 }
 
 impl Export {
+    /// The kind of all summaries.
+    pub const SUMMARIES: u32 = 0;
+
     pub(crate) fn is_same_reading(self, other: Export) -> bool {
         self.source == other.source && self.at == other.at
     }
@@ -105,7 +108,10 @@ impl Readings {
     /// Returns true if a later reading is known to have all that remains of this export's records of the time `at`.
     pub(crate) fn replace(&self, export: Export, at: Timestamp) -> bool {
         let mut later = self.0.iter().filter(|known| known.source == export.source && export.at < known.at);
-        later.any(|later| later.since <= at && (later.is_complete || later.kinds.contains(&export.kind)))
+        later.any(|later| {
+            let covering = if at < later.since { Export::SUMMARIES } else { export.kind };
+            later.is_complete || later.kinds.contains(&covering)
+        })
     }
 
     /// Notes that a line has arrived.
@@ -209,7 +215,9 @@ mod tests {
             for (kind, mut needed) in [(0, 0..3), (1, 3..6), (2, 0..6)] {
                 let earlier = Export { source: 1, kind, at: Timestamp(8) };
                 prop_assert_eq!(readings.replace(earlier, Timestamp(5)), needed.all(|line| lines.contains(&line)));
-                prop_assert!(!readings.replace(earlier, Timestamp(4)));
+
+                // The first kind is that of the summaries.
+                prop_assert_eq!(readings.replace(earlier, Timestamp(4)), (0..3).all(|line| lines.contains(&line)));
             }
         }
     }

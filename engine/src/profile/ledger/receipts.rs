@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 
 use crate::codec;
 use crate::keys::{CapKey, MetricKey, Micros};
+use crate::profile::command::past::Total;
 use crate::profile::ledger::readings::{Export, Readings};
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{Exposure, OutcomeRecord};
@@ -49,6 +50,8 @@ pub(crate) enum Stored {
     Event(u32),
     /// A fact of the order with this hash.
     Order(u64),
+    /// The numbers of a summary.
+    Total(Total),
 }
 
 /// The receipts of a profile, by the digests of their records. A clone is O(1).

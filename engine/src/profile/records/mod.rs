@@ -236,18 +236,35 @@ impl Dimensions {
         Exposure::new(at, self.offer, self.creative, self.channel, self.placement).in_category(self.category)
     }
 
-    /// Takes the unknown parts of the place from a proposition, unless that was for another channel.
-    pub(crate) fn inherit(&mut self, proposed: Dimensions) {
-        if self.channel == ChannelKey::NONE {
-            self.channel = proposed.channel;
+    /// Drops the `inherited` parts of the place, and takes the unknown ones from a proposition, unless that was for another
+    /// channel. Returns the new place, and the parts that the sender has not given.
+    pub(crate) fn linked(mut self, inherited: Inherited, proposed: Option<Dimensions>) -> (Dimensions, Inherited) {
+        let open = Inherited {
+            channel: inherited.channel || self.channel == ChannelKey::NONE,
+            creative: inherited.creative || self.creative == CreativeKey::NONE,
+            placement: inherited.placement || self.placement == PlacementKey::NONE,
+        };
+        let proposed = proposed.filter(|proposed| open.channel || proposed.channel == self.channel);
+
+        if open.channel {
+            self.channel = proposed.map_or(ChannelKey::NONE, |proposed| proposed.channel);
         }
-        if self.channel == proposed.channel && self.creative == CreativeKey::NONE {
-            self.creative = proposed.creative;
+        if open.creative {
+            self.creative = proposed.map_or(CreativeKey::NONE, |proposed| proposed.creative);
         }
-        if self.channel == proposed.channel && self.placement == PlacementKey::NONE {
-            self.placement = proposed.placement;
+        if open.placement {
+            self.placement = proposed.map_or(PlacementKey::NONE, |proposed| proposed.placement);
         }
+        (self, open)
     }
+}
+
+/// The parts of an outcome's place that come from its proposition, and so change with its link.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Inherited {
+    pub(crate) channel: bool,
+    creative: bool,
+    placement: bool,
 }
 
 impl From<Exposure> for Dimensions {
@@ -343,7 +360,7 @@ pub enum OutcomeKind {
     WithdrawnConversion,
     /// A refund no longer counts, for example because two merged profiles had both reported it.
     WithdrawnRefund,
-    /// An implied impression no longer counts, because a reported one has taken its place.
+    /// An implied impression no longer counts, because a reported one has replaced it. Or an impression has changed its place.
     WithdrawnImpression,
     /// An earlier outcome of this type now belongs to the record's proposition. It counts nothing again.
     Linked(OutcomeKey),
@@ -351,8 +368,20 @@ pub enum OutcomeKind {
     Unlinked(OutcomeKey),
     /// The value of a page's outcome was ignored. The outcome itself has a record of its own.
     IgnoredValue,
-    /// A click no longer counts, because a merge has shown that a holdout withheld its offer.
+    /// A click no longer counts, because a merge has shown that a holdout withheld its offer. Or it has changed its place.
     WithdrawnClick,
+}
+
+impl OutcomeKind {
+    /// Returns the type of the record that takes back an outcome. Reports count no other outcomes than these three.
+    pub(crate) fn withdrawal_of(outcome: OutcomeKey) -> Self {
+        match outcome {
+            IMPRESSION => OutcomeKind::WithdrawnImpression,
+            CLICK => OutcomeKind::WithdrawnClick,
+            CONVERSION => OutcomeKind::WithdrawnConversion,
+            _ => OutcomeKind::Correction,
+        }
+    }
 }
 
 choice! {

@@ -21,15 +21,22 @@ impl Profile {
 impl InteractionHistory {
     /// Undoes one use of `cap` that was counted at time `at`. A use in an earlier calendar period is ignored.
     pub(crate) fn uncount_use(&mut self, cap: CapKey, at: Timestamp) {
+        self.change_uses(cap, at, -1);
+
+        if let [CapUse { used: Used::Rolling(times), .. }, ..] = self.cap_uses.of_mut(cap)
+            && let Some(place) = times.iter().position(|time| *time == at)
+        {
+            times.remove(place);
+        }
+    }
+
+    /// Changes the number of uses of a cap that has counted one at time `at`. A rolling cap has no such number.
+    pub(crate) fn change_uses(&mut self, cap: CapKey, at: Timestamp, change: i64) {
         let [CapUse { used, .. }, ..] = self.cap_uses.of_mut(cap) else { return };
         match used {
             Used::Calendar(span, _) if !span.contains(at) => {}
-            Used::Lifetime(count) | Used::Calendar(_, count) => *count = count.saturating_sub(1),
-            Used::Rolling(times) => {
-                if let Some(place) = times.iter().position(|time| *time == at) {
-                    times.remove(place);
-                }
-            }
+            Used::Lifetime(count) | Used::Calendar(_, count) => *count = count.saturating_add_signed(change),
+            Used::Rolling(_) => {}
         }
     }
 

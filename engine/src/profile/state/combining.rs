@@ -12,7 +12,6 @@ use crate::limits::{
     MANDATORY_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
 };
 use crate::profile::apply::Refusal;
-use crate::profile::command::Counted;
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::{CapUse, Exposure, InteractionHistory, Named, Profile, Used};
 use crate::time::Timestamp;
@@ -62,7 +61,9 @@ impl Profile {
 
 impl InteractionHistory {
     fn take_in(&mut self, mut other: InteractionHistory, scope: u128) -> Result<(), Refusal> {
-        self.add_older(&other);
+        if !other.older.iter().all(|&(counted, count)| self.fold(&[counted], count, other.older_until)) {
+            return Err(Refusal::ProfileTooLarge);
+        }
         let values = self.impression_values.drain(..).chain(other.impression_values);
         self.impression_values = in_order(values, |(seen, _)| seen.at());
         self.outcomes = in_order(self.outcomes.drain(..).chain(other.outcomes), |outcome| outcome.at);
@@ -124,15 +125,6 @@ impl InteractionHistory {
             && self.experiments.is_within_limits()
             && self.keyed.len() <= INTERACTIONS_PER_PROFILE
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE
-    }
-
-    /// Adds the totals of old impressions from `other`. The sums are dated at the later of the two `older_until` times.
-    fn add_older(&mut self, other: &InteractionHistory) {
-        let counted: BTreeSet<Counted> = self.older.iter().chain(&other.older).map(|(counted, _)| *counted).collect();
-        let sum = |counted| (counted, self.older(counted).saturating_add(other.older(counted)));
-        self.older = counted.into_iter().map(sum).collect();
-        self.older_rest = self.older_rest.saturating_add(other.older_rest);
-        self.older_until = self.older_until.max(other.older_until);
     }
 }
 

@@ -2,11 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::limits::RETENTION_MS;
+use smallvec::SmallVec;
+
+use crate::limits::{OLDER_PER_PROFILE, RETENTION_MS};
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::{Counted, DecisionId, TakeAccount};
 use crate::profile::ledger::contribution::contribution;
+use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::state::merges::unlink;
+use crate::profile::state::metrics::Feed;
 use crate::profile::state::{Due, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
 use crate::profile::store::access::StateReader;
 use crate::time::Timestamp;
@@ -30,7 +34,8 @@ impl Profile {
         interactions.keyed.lapse(now);
         interactions.pages.retain(|given| now < given.until);
         interactions.lapse_orders(now);
-        if interactions.offers.lapse(now) {
+        if let Some(expired) = interactions.offers.lapse(now) {
+            interactions.settle(expired.iter().flat_map(OutcomeFact::occurrences), now);
             interactions.prune_lapsed();
         }
         interactions.cap_uses.retain(|use_of| match &use_of.used {
@@ -91,11 +96,7 @@ impl Profile {
             return;
         }
 
-        let totals = totals_of(&gone);
-        self.interactions.get_or_insert_default().older.retain_mut(|(counted, count)| {
-            *count = count.saturating_sub(totals.contains(&Some(*counted)).into());
-            *count > 0
-        });
+        self.interactions.get_or_insert_default().unfold(&totals_of(&gone), 1);
     }
 
     /// Appends an impression, and leaves the earlier ones unchanged. O(impressions).
@@ -136,9 +137,10 @@ impl Profile {
                 && self.exposures.is_empty())
     }
 
-    /// Returns the time of the oldest impression, outcome, event or import that the profile stores individually.
+    /// Returns the time of the oldest impression, outcome, event or import that `trim_history` can drop.
     pub fn history_start(&self) -> Option<Timestamp> {
-        let impression = self.exposures.first().map(Exposure::at);
+        let can_fold = self.interactions.as_ref().is_none_or(|history| history.can_fold());
+        let impression = self.exposures.first().filter(|_| can_fold).map(Exposure::at);
         let outcome = self.outcomes().first().map(|outcome| outcome.at);
         let event = self.interactions.as_ref().and_then(|history| history.events.start());
         let import = self.interactions.as_ref().and_then(|history| history.past_records.start());
@@ -146,6 +148,7 @@ impl Profile {
     }
 
     /// Drops outcomes and events that are at least `age_ms` old, and replaces impressions of that age with totals.
+    /// An impression stays if its totals have no room.
     pub(crate) fn trim_history(&mut self, now: Timestamp, age_ms: i64) {
         if let Some(interactions) = &mut self.interactions {
             interactions.outcomes.retain(|outcome| now.since_ms(outcome.at) < age_ms);
@@ -158,10 +161,9 @@ impl Profile {
             return;
         }
         let interactions = self.interactions.get_or_insert_default();
-        for seen in &self.exposures[..old] {
-            interactions.fold(seen);
-        }
-        self.exposures = self.exposures[old..].into();
+        let (aged, recent) = self.exposures.split_at(old);
+        let unfolded = aged.iter().filter(|seen| !interactions.fold(&totals_of(seen), 1, seen.at()));
+        self.exposures = unfolded.chain(recent).copied().collect();
         self.prune_answered();
     }
 
@@ -177,11 +179,14 @@ impl InteractionHistory {
     /// Drops the expired orders. What they have counted stays counted, and no refund can lower it any more.
     fn lapse_orders(&mut self, now: Timestamp) {
         for order in self.orders.take_expired(now) {
-            for (feed, at) in
-                contribution(&order).metrics.iter().filter(|(feed, at)| feed.window.still_counts(*at, now))
-            {
-                self.metrics.settle(feed, *at);
-            }
+            self.settle(contribution(&order).metrics, now);
+        }
+    }
+
+    /// Notes that these occurrences can no longer change, because their facts are gone.
+    fn settle(&mut self, occurrences: impl IntoIterator<Item = (Feed, Timestamp)>, now: Timestamp) {
+        for (feed, at) in occurrences.into_iter().filter(|(feed, at)| feed.window.still_counts(*at, now)) {
+            self.metrics.settle(&feed, at);
         }
     }
 
@@ -201,18 +206,39 @@ impl InteractionHistory {
             .min())
     }
 
-    /// Adds an impression to the totals of old impressions, which are all dated at the latest one's time.
-    fn fold(&mut self, seen: &Exposure) {
-        self.older_until = self.older_until.max(seen.at());
-        for counted in totals_of(seen).into_iter().flatten() {
-            match self.older.binary_search_by_key(&counted, |(what, _)| *what) {
-                Ok(index) => self.older[index].1 = self.older[index].1.saturating_add(1),
-                Err(index) => {
-                    let before = if counted == Counted::All { 0 } else { self.older_rest };
-                    self.older.insert(index, (counted, before.saturating_add(1)));
-                }
+    /// Returns true if the totals of old impressions have room for any impression.
+    fn can_fold(&self) -> bool {
+        self.older.len() + TOTALS_PER_IMPRESSION <= OLDER_PER_PROFILE
+    }
+
+    /// Adds `count` impressions from the time `at` to these totals, which are all dated at the latest impression's time.
+    /// Returns false, and changes nothing, if a new total has no room.
+    pub(crate) fn fold(&mut self, totals: &[Counted], count: u32, at: Timestamp) -> bool {
+        let place =
+            |older: &[(Counted, u32)], counted: &Counted| older.binary_search_by_key(counted, |(what, _)| *what);
+        let missing = totals.iter().filter(|counted| place(&self.older, counted).is_err()).count();
+        if self.older.len() + missing > OLDER_PER_PROFILE {
+            return false;
+        }
+
+        self.older_until = self.older_until.max(at);
+        for counted in totals {
+            match place(&self.older, counted) {
+                Ok(index) => self.older[index].1 = self.older[index].1.saturating_add(count),
+                Err(index) => self.older.insert(index, (*counted, count)),
             }
         }
+        true
+    }
+
+    /// Undoes [`InteractionHistory::fold`].
+    pub(crate) fn unfold(&mut self, totals: &[Counted], count: u32) {
+        self.older.retain_mut(|(counted, known)| {
+            if totals.contains(counted) {
+                *known = known.saturating_sub(count);
+            }
+            *known > 0
+        });
     }
 
     /// Drops the lapsed reservations of decisions that the profile no longer has.
@@ -253,8 +279,8 @@ impl InteractionHistory {
         decision: DecisionId,
         ranks: &[u16],
     ) -> usize {
-        let joined = self.offers.propositions().iter().filter(|known| known.decision == decision && known.is_joined);
-        let shown: Vec<u16> = joined.map(|known| known.rank).collect();
+        let joined = self.offers.outcomes().iter().filter_map(OutcomeFact::proposition);
+        let shown: BTreeSet<u16> = joined.filter(|(of, _)| *of == decision).map(|(_, rank)| rank).collect();
         let goes = |of: DecisionId, rank: u16| {
             of == decision && (ranks.is_empty() || ranks.contains(&rank)) && !shown.contains(&rank)
         };
@@ -287,14 +313,16 @@ impl InteractionHistory {
     }
 }
 
+const TOTALS_PER_IMPRESSION: usize = 6;
+
 /// Returns the totals of old impressions that count `seen`.
-fn totals_of(seen: &Exposure) -> [Option<Counted>; 6] {
-    [
-        Some(Counted::All),
-        Some(Counted::Offer(seen.offer)),
-        Some(Counted::Creative(seen.creative)),
-        seen.category().map(Counted::Category),
-        Some(Counted::Channel(seen.channel)),
-        Some(Counted::Placement(seen.placement())),
-    ]
+fn totals_of(seen: &Exposure) -> SmallVec<[Counted; TOTALS_PER_IMPRESSION]> {
+    let always = [
+        Counted::All,
+        Counted::Offer(seen.offer),
+        Counted::Creative(seen.creative),
+        Counted::Channel(seen.channel),
+        Counted::Placement(seen.placement()),
+    ];
+    always.into_iter().chain(seen.category().map(Counted::Category)).collect()
 }

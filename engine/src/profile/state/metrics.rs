@@ -91,7 +91,7 @@ pub struct Tally {
     pub least: Micros,
     /// The largest value.
     pub most: Micros,
-    /// The smallest and the largest of the values that no refund can change. The others are in the facts of orders.
+    /// The smallest and the largest of the values that no later fact can change. The others are in the stored facts.
     pub settled: Option<(Micros, Micros)>,
 }
 
@@ -110,11 +110,11 @@ impl Tally {
         self.settled = spanning(self.settled, Some((number, number)));
     }
 
-    /// Removes one of the numbers. Returns true if the minimum or the maximum may now be out of date.
-    fn remove(&mut self, number: Micros) -> bool {
-        self.count = self.count.saturating_sub(1);
-        self.sum = self.sum.saturating_sub(number.0.into());
-        self.count > 0 && self.least != self.most && (number == self.least || number == self.most)
+    /// Removes some of the numbers. Returns true if the minimum or the maximum may now be out of date.
+    fn remove(&mut self, part: Tally) -> bool {
+        self.count = self.count.saturating_sub(part.count);
+        self.sum = self.sum.saturating_sub(part.sum);
+        self.count > 0 && self.least != self.most && (part.least == self.least || part.most == self.most)
     }
 
     fn with(self, other: Tally) -> Self {
@@ -327,12 +327,13 @@ impl Metrics {
         self.add(feed, tally, now);
     }
 
-    /// Like [`Metrics::feed`], for the occurrence of an order, which a refund may change.
-    pub(crate) fn feed_order(&mut self, feed: &Feed, now: Timestamp) {
+    /// Like [`Metrics::feed`], for an occurrence that a later fact may change, such as that of an order.
+    pub(crate) fn feed_unsettled(&mut self, feed: &Feed, now: Timestamp) {
         self.add(feed, Tally::of(feed.number), now);
     }
 
-    fn add(&mut self, feed: &Feed, tally: Tally, now: Timestamp) {
+    /// Adds a tally to the series that `feed` names. A rolling window takes only the tally of one number.
+    pub(crate) fn add(&mut self, feed: &Feed, tally: Tally, now: Timestamp) {
         if !self.adopt_generation(feed.metric, feed.generation) {
             return;
         }
@@ -381,12 +382,17 @@ impl Metrics {
     /// Undoes a [`Metrics::feed`] at time `at`, which must still be in the window. Returns true if the series'
     /// minimum or maximum may now be out of date. O(series + chunks).
     pub(crate) fn retract(&mut self, feed: &Feed, at: Timestamp) -> bool {
+        self.subtract(feed, Tally::of(feed.number), at)
+    }
+
+    /// Like [`Metrics::retract`], for a [`Metrics::add`].
+    pub(crate) fn subtract(&mut self, feed: &Feed, part: Tally, at: Timestamp) -> bool {
         let Some(place) = self.find(feed, at) else { return false };
 
         let (has_lost_extreme, is_empty) = match &mut self.series_mut()[place].kept {
-            Kept::Ever(tally) | Kept::Period(_, tally) => (tally.remove(feed.number), tally.count == 0),
+            Kept::Ever(tally) | Kept::Period(_, tally) => (tally.remove(part), tally.count == 0),
             Kept::Rolling(_, occurrences) => {
-                occurrences.remove((at, feed.number));
+                occurrences.remove((at, part.least));
                 (false, occurrences.is_empty())
             }
         };

@@ -187,8 +187,6 @@ pub struct InteractionHistory {
     pub older: Vec<(Counted, u32)>,
     /// The time of the latest impression in `older`. All impressions in `older` are treated as having this time.
     pub older_until: Timestamp,
-    /// The impression count assumed for any offer, channel or other item that has no entry in `older`.
-    pub older_rest: u32,
     /// The impressions that were reported with a value, each with that value, oldest first.
     pub impression_values: Vec<(Exposure, Micros)>,
     /// Outcomes other than impressions, oldest first.

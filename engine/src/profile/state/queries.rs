@@ -25,8 +25,7 @@ impl InteractionHistory {
 
     /// Returns the number of impressions of `counted` that are no longer stored individually.
     pub(crate) fn older(&self, counted: Counted) -> u32 {
-        let known = self.older.iter().find(|(what, _)| *what == counted).map(|(_, count)| *count);
-        known.unwrap_or(if counted == Counted::All { 0 } else { self.older_rest })
+        self.older.iter().find(|(what, _)| *what == counted).map_or(0, |(_, count)| *count)
     }
 }
 

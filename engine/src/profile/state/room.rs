@@ -3,9 +3,8 @@
 //! A cap without room for a counter has no unit. Facts are never dropped for room: `apply/fact_quota.rs` refuses new ones.
 
 use crate::keys::{CapKey, Micros, OfferKey, OptOut};
-use crate::limits::{INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE};
+use crate::limits::{INTERACTIONS_PER_PROFILE, ROLLING_TIMES_PER_PROFILE};
 use crate::primitives::counting::Window;
-use crate::profile::command::Counted;
 use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Used};
 use crate::time::Timestamp;
 
@@ -26,9 +25,6 @@ impl Profile {
     pub(crate) fn make_room(&mut self) {
         self.prune_write_times();
         let Some(interactions) = self.interactions.as_mut() else { return };
-        if interactions.older.len() > OLDER_PER_PROFILE {
-            interactions.round_older();
-        }
         if interactions.offers.drop_superseded() {
             interactions.prune_lapsed();
         }
@@ -51,15 +47,6 @@ impl Profile {
 }
 
 impl InteractionHistory {
-    /// Replaces the smallest totals of old impressions with one shared upper bound.
-    fn round_older(&mut self) {
-        let mut counts: Vec<u32> = self.older.iter().map(|(_, count)| *count).collect();
-        counts.sort_unstable_by(|left, right| right.cmp(left));
-        let most = counts[kept(OLDER_PER_PROFILE)];
-        self.older.retain(|(counted, count)| *count > most || *counted == Counted::All);
-        self.older_rest = self.older_rest.max(most);
-    }
-
     /// Keeps the value of an impression, so that an export can print it.
     pub(crate) fn note_impression_value(&mut self, seen: Exposure, value: Option<Micros>) {
         let place = self.impression_values.partition_point(|(known, _)| known.at() <= seen.at());

@@ -10,6 +10,7 @@ use bincode::{Decode, Encode};
 use crate::collections::SortDyn;
 use crate::keys::OptOut;
 use crate::limits::ERASED_ORDERS_PER_PROFILE;
+use crate::profile::ledger::facts::OrderFacts;
 use crate::profile::state::merges::Merges;
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::time::Timestamp;
@@ -57,8 +58,18 @@ impl InteractionHistory {
     pub fn is_erased_order(&self, hash: u64) -> bool {
         let is_listed = self.merges.erased_orders().binary_search_by_key(&hash, |order| order.hash).is_ok();
 
-        // A merged id may have brought its own report. A refund or a redemption that waits for one does not revive the order.
+        // A merged id may have brought its own redemption, or a server's report of what only pages had told.
         is_listed && self.orders.get(hash).is_none_or(|order| order.reports().next().is_none())
+    }
+
+    /// Returns true if reports and budgets have counted `order` before an erasure, under another id. Pages cannot
+    /// displace a server's order in this way, and each redemption was a discount of its own. O(log orders).
+    pub(crate) fn repeats_erased_order(&self, order: &OrderFacts) -> bool {
+        let erased = self.merges.erased_orders();
+        let Ok(place) = erased.binary_search_by_key(&order.hash, |erased| erased.hash) else { return false };
+
+        let is_outranked = erased[place].heirs == Heirs::NoDevices && order.balance().is_confirmed();
+        !is_outranked && !order.is_redemption()
     }
 
     /// Returns true if an erasure has removed the redemption with this hash, after its refund. O(orders).

@@ -16,6 +16,7 @@ use crate::model::settings::quotas::ShardTable;
 use crate::profile::apply::draft::Writes;
 use crate::profile::apply::usage::Allowance;
 use crate::profile::apply::{Outcome, Refusal, prepare};
+use crate::profile::command::planning::Plan;
 use crate::profile::command::{Position, ShardCommand};
 use crate::profile::records::LogRecord;
 use crate::profile::slots::Share;
@@ -83,6 +84,11 @@ impl Trial {
         self.0.as_ref().map_or(&[], |(writes, _)| &writes.lacking)
     }
 
+    /// Returns the plans that the command took from stored facts.
+    pub fn assumed_plans(&self) -> &[Plan] {
+        self.0.as_ref().map_or(&[], |(writes, _)| &writes.assumed_plans)
+    }
+
     /// Returns the accounts that the ledger must hear of as soon as the command has committed.
     pub fn urgent(&self) -> &[AccountId] {
         self.0.as_ref().map_or(&[], |(writes, _)| &writes.urgent)
@@ -113,6 +119,7 @@ impl Overlay {
         command: &mut ShardCommand,
         allowance: Allowance<'_>,
     ) -> Trial {
+        command.caller.evictions = None;
         command.caller.idle_seconds = allowance.quotas.visitor_idle_seconds;
         command.caller.fact_bytes = Some(allowance.quotas.fact_bytes).filter(|bytes| *bytes != FACT_BYTES_MAX);
         let view = self.view(base);

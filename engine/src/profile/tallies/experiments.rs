@@ -115,6 +115,18 @@ pub struct Opened {
     pub at: Timestamp,
 }
 
+/// An outcome that is no order, as experiments count it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Heard {
+    pub(crate) offer: OfferKey,
+    pub(crate) outcome: OutcomeKey,
+    pub(crate) positive: bool,
+    pub(crate) value: Micros,
+    pub(crate) provenance: Provenance,
+    pub(crate) origin: Origin,
+    pub(crate) at: Timestamp,
+}
+
 /// A customer's outcomes of one type for one offer, within an experiment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Reaction {
@@ -248,6 +260,18 @@ impl Participation {
     fn window(&self, offer: OfferKey, now: Timestamp) -> Option<&Opened> {
         let place = self.windows.binary_search_by_key(&offer, |window| window.offer).ok()?;
         Some(&self.windows[place]).filter(|window| window.is_kept(now))
+    }
+
+    /// Returns true if a window holds an outcome of `offer` at time `at`.
+    fn counts(&self, offer: OfferKey, at: Timestamp) -> bool {
+        let own = self.windows.binary_search_by_key(&offer, |window| window.offer);
+        if own.is_ok_and(|place| self.windows[place].holds(at)) {
+            return true;
+        }
+
+        // A channel cannot know which offer was withheld, so the global holdout counts the outcomes of all.
+        self.experiment == ExperimentId::of(GLOBAL_HOLDOUT)
+            && self.windows.iter().any(|window| window.first && window.holds(at))
     }
 
     /// Returns true if the enrolling decision proposed or withheld `offer`, and that window is still retained.
@@ -474,34 +498,19 @@ impl Experiments {
         }
     }
 
-    /// Counts an outcome in every experiment with an open window for its offer, and returns the conversions to count
-    /// for uplift. O(experiments · log windows).
-    pub(crate) fn hear(
-        &mut self,
-        offer: OfferKey,
-        (outcome, positive): (OutcomeKey, bool),
-        provenance: Provenance,
-        origin: Origin,
-        value: Micros,
-        now: Timestamp,
-    ) -> Vec<Contribution> {
+    /// Counts an outcome in every experiment with a window for it, unless the participations `before` a merge had one.
+    /// Returns the conversions to count for uplift. O(experiments · log windows).
+    pub(crate) fn hear(&mut self, heard: Heard, before: &Experiments) -> Vec<Contribution> {
+        let Heard { offer, outcome, positive, value, provenance, origin, at } = heard;
+        let has_counted = |experiment| before.0.iter().any(|of| of.experiment == experiment && of.counts(offer, at));
+
         let mut converted = Vec::new();
         for part in self.0.iter_mut().filter(|part| provenance.may_convert(part.source)) {
-            let place = part
-                .windows
-                .binary_search_by_key(&offer, |window| window.offer)
-                .ok()
-                .filter(|place| part.windows[*place].is_open(now));
-            // A channel cannot know which offer was withheld, so the global holdout counts the outcomes of all.
-            let counts_any = || {
-                part.experiment == ExperimentId::of(GLOBAL_HOLDOUT)
-                    && part.windows.iter().any(|window| window.first && window.is_open(now))
-            };
-            if place.is_none() && !counts_any() {
+            if !part.counts(offer, at) || has_counted(part.experiment) {
                 continue;
             }
             if part.measures(outcome) {
-                converted.extend(part.convert(Conversion { offer, order: None, origin }, true, now));
+                converted.extend(part.convert(Conversion { offer, order: None, origin }, true, at));
             }
             part.hear(Reaction { offer, outcome, origin: PackedOrigin::new(origin), positive, times: 1, value });
         }

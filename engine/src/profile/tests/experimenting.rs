@@ -92,6 +92,7 @@ fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16,
         customer,
         idempotency: Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) },
         // Every other names a decision, of which it soon is a repeat.
+        inherited: Default::default(),
         proposition: key.is_multiple_of(2).then_some((DecisionId(u64::MAX), 1)),
         decided_at: Some(now),
         answerable_until: Some(now.plus_ms(90 * DAY_MS)),

@@ -129,6 +129,7 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         tenant: ann().tenant,
         customer: ann().customer,
         idempotency: Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) },
+        inherited: Default::default(),
         proposition: None,
         decided_at: None,
         answerable_until: None,
@@ -629,7 +630,7 @@ fn a_profile_with_too_many_orders_still_takes_reserved_orders_and_early_refunds(
             promise: None,
             is_mention: false,
             names_ghost: false,
-            candidates: Vec::new(),
+            conversion: None,
         };
         let outcome = respond(key, NOW, 1, OutcomeKey(4));
         ShardOp::Respond(Box::new(Respond { order: Some(Box::new(order)), proposition, ..outcome }))

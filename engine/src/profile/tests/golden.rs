@@ -188,6 +188,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         tenant: tenant.clone(),
         customer: customer.clone(),
         idempotency: idempotency(2),
+        inherited: Default::default(),
         proposition: Some((DecisionId(0xfeed), 1)),
         decided_at: Some(Timestamp(1_000)),
         answerable_until: Some(Timestamp(7_776_000_000)),
@@ -503,7 +504,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let steps: [(MergeStep, &[u8]); 11] = [
         (expect.clone(), b"\0\x03bob"),
         (seal.clone(), b"\x01\x03bob"),
-        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
+        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
         (MergeStep::Leave, b"\x03"),
         (MergeStep::Settle, b"\x04"),
         (MergeStep::Abandon, b"\x05"),

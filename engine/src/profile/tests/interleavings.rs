@@ -185,6 +185,7 @@ impl Fixture {
             tenant: id.tenant,
             customer: id.customer,
             idempotency: Idempotency { key: u128::from(self.ids), body: self.ids, until: self.now.plus_ms(DAY_MS) },
+            inherited: Default::default(),
             proposition: Some((sold.decision, 1)),
             decided_at: Some(self.now),
             answerable_until: Some(self.now.plus_ms(90 * DAY_MS)),

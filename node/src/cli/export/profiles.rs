@@ -7,7 +7,6 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use hyper::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use proffer_api::answers::Opaque;
 use proffer_api::answers::decision_log::Page;
@@ -19,7 +18,7 @@ use serde_json::{Value, json};
 use crate::cli::backup::create_private;
 use crate::cli::import::call::{for_each, retry};
 use crate::cli::import::segment;
-use crate::client::{Client, UNEXPECTED_ANSWER, has_status, query_escaped, record, typed};
+use crate::client::{Client, UNEXPECTED_ANSWER, query_escaped, record, typed};
 
 const PROFILES: &str = "profiles.ndjson";
 const VISITORS: &str = "profiles.visitors.ndjson";
@@ -155,20 +154,10 @@ impl Export<'_> {
         self.write_schemas().await?;
         let (from, until) = self.write_profiles().await?;
 
-        let targets = merge_targets(self.client, from, until).await?;
-        if self.has_history && !targets.is_empty() {
-            eprintln!(
-                "warning: customers with a merge during or just before the export: {}. Their history may be \
-                 incomplete; export again to get all of it",
-                targets.len()
-            );
-        }
-        for customer in targets {
-            let path = format!("/profiles/{}", segment(&customer));
-            match retry(|| self.client.get(&path)).await {
-                Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {}
-                answer => self.write_profile(typed(&answer?)?)?,
-            }
+        for customer in merge_targets(self.client, from, until).await? {
+            let path = format!("/profiles?history={}&customerId={}", self.has_history, segment(&customer));
+            let page: ProfilePage = typed(&retry(|| self.client.get(&path)).await?)?;
+            page.items.into_iter().try_for_each(|profile| self.write_profile(profile))?;
         }
 
         // Opt-outs come last, so that they are as new as possible.

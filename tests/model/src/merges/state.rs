@@ -83,6 +83,7 @@ pub(crate) fn impression_of(ProfileId { tenant, customer }: ProfileId, key: u64)
         tenant,
         customer,
         idempotency: Idempotency { key: u128::from(key), body: 1, until: Timestamp(1 << 50) },
+        inherited: Default::default(),
         proposition: None,
         decided_at: None,
         answerable_until: None,

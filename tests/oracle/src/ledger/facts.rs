@@ -75,6 +75,8 @@ pub enum Trace {
     Id(Customer),
     /// An order.
     Order(Key),
+    /// An order that not only pages have reported.
+    ConfirmedOrder(Key),
     /// An order's use of an offer's code.
     Redemption(Key, Offer),
     /// Such a use that was undone.
@@ -116,6 +118,8 @@ pub enum Claim {
     Named(Offer, Option<Key>),
     /// The order lists the offer's shared code.
     Coupon(Offer),
+    /// The sender names an erased decision, which gives the order only its foreign currency.
+    Currency,
 }
 
 impl Entry {

@@ -56,6 +56,9 @@ impl Ledger {
         };
 
         self.entries.extend(customers.into_iter().map(|customer| Entry { customer, ..entry }));
+        if matches!(entry.fact, Fact::Merge { .. }) {
+            self.drop_erased_orders(entry.customer);
+        }
     }
 
     /// An erased redemption takes no second unit, and an erased order gets no further conversion.

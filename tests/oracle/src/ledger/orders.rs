@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::facts::{Claim, Fact, Key, Offer, Source};
+use super::facts::{Arm, Claim, Fact, Key, Offer, Source};
 use super::numbers::EXCHANGE_RATE;
-use super::person::{Outcome, Person, Time};
+use super::person::{Outcome, Person, Proposition, Time};
 
 pub(super) struct Order {
     pub(super) time: Time,
@@ -41,9 +41,10 @@ impl Order {
         self.reported.contains(&offer)
     }
 
-    /// Only the first offer gets the revenue.
+    /// Only the first offer that was not withheld gets the revenue.
     pub(super) fn revenue(&self, offer: Offer) -> i64 {
-        if self.claims.first().is_some_and(|(first, _)| *first == offer) { self.net } else { 0 }
+        let mut offers = self.claims.iter().map(|(claimed, _)| *claimed);
+        if offers.find(|claimed| self.conversion(claimed).is_some()) == Some(offer) { self.net } else { 0 }
     }
 }
 
@@ -73,7 +74,7 @@ impl Person {
         // Only a decision that a report names gives it a currency. Such a report outranks the others, and refunds follow it.
         let is_foreign = |report: &&Report| match report.claim {
             Some(Claim::Named(_, decision)) => self.proposition(decision).is_some_and(|named| named.is_foreign),
-            _ => false,
+            claim => claim == Some(Claim::Currency),
         };
         let foreign = trusted().filter(is_foreign).map(|report| report.amount).max();
         let rate = if foreign.is_some() { EXCHANGE_RATE } else { 1 };
@@ -96,11 +97,18 @@ impl Person {
         });
         // A page may have told of the order before the server did. A later contact has not led to it.
         let first = reports.iter().find(|report| report.source != Source::Imported).map_or(time, |report| report.time);
-        let claims = redeemed.chain(self.claimed_offers(first, reports.iter())).map(|offer| {
-            let proposition = self.proposition(named_decision(offer, reports));
-            (offer, self.attribute(offer, Outcome { time: first, source, proposition }))
-        });
-        let reported = self.claimed_offers(first, reports.iter().filter(|report| report.source == Source::Live));
+        let named = |offer| self.proposition(named_decision(offer, reports));
+
+        // A code that was used before a holdout converts, even if a report names the holdout's decision.
+        let is_later_holdout = |named: &Proposition| named.arm == Arm::Control && first < named.time;
+        let of_codes = redeemed.map(|offer| (offer, named(offer).filter(|named| !is_later_holdout(named))));
+        let of_reports = self.claimed_offers(first, reports.iter()).into_iter().map(|offer| (offer, named(offer)));
+        let claims = of_codes
+            .chain(of_reports)
+            .map(|(offer, proposition)| (offer, self.attribute(offer, Outcome { time: first, source, proposition })));
+
+        let mut reported = self.claimed_offers(first, reports.iter().filter(|report| report.source == Source::Live));
+        reported.retain(|offer| !named(*offer).is_some_and(|named| is_later_holdout(&named)));
         Some(Order { time, net: net * rate, refunds, claims: claims.collect(), reported })
     }
 
@@ -108,11 +116,11 @@ impl Person {
     fn claimed_offers<'a>(&self, time: Time, reports: impl Iterator<Item = &'a Report> + Clone) -> Vec<Offer> {
         let named = reports.clone().filter_map(|report| match report.claim? {
             Claim::Named(offer, _) => Some(offer),
-            Claim::Coupon(_) => None,
+            Claim::Coupon(_) | Claim::Currency => None,
         });
         let of_coupons = reports.filter_map(|report| match report.claim? {
             Claim::Coupon(offer) => self.knows(offer, time).then_some(offer),
-            Claim::Named(..) => None,
+            Claim::Named(..) | Claim::Currency => None,
         });
         named.chain(of_coupons).collect()
     }

@@ -41,7 +41,7 @@ impl Ledger {
         is_barred
             || match entry.fact {
                 Fact::Proposition { offer, .. } => self.is_opted_out(entry.customer, offer),
-                Fact::Outcome { .. } | Fact::Donation { .. } => is_retry || self.names_erased_decision(entry),
+                Fact::Outcome { .. } | Fact::Donation { .. } => is_retry || self.erased_decision(entry).is_some(),
                 Fact::Order { order, .. } | Fact::Refund { order, .. } => {
                     is_retry || self.is_erased_order(entry.customer, order)
                 }
@@ -55,9 +55,26 @@ impl Ledger {
         self.has(customer, Fact::Erased(Trace::Order(order))) && !self.traces(customer).contains(&Trace::Order(order))
     }
 
-    /// Returns true if the entry names a decision from before an erasure of its customer.
-    pub fn names_erased_decision(&self, entry: Entry) -> bool {
-        self.erased.iter().flatten().any(|earlier| Some(earlier.key) == entry.fact.decision())
+    /// Drops a merged person's reports of the orders that have counted before an erasure, unless only pages had told of those.
+    pub(super) fn drop_erased_orders(&mut self, customer: Customer) {
+        let traces = self.traces(customer);
+        let is_erased = |trace| self.has(customer, Fact::Erased(trace));
+        let is_repeat = |entry: &Entry| match entry.fact {
+            Fact::Order { order, .. } | Fact::Refund { order, .. } | Fact::CodeUse { order, .. } => {
+                let confirmed = Trace::ConfirmedOrder(order);
+                is_erased(confirmed) || is_erased(Trace::Order(order)) && !traces.contains(&confirmed)
+            }
+            _ => false,
+        };
+
+        let repeats: Vec<Entry> = self.entries_of(customer).filter(is_repeat).collect();
+        self.entries.retain(|entry| !repeats.contains(entry));
+    }
+
+    /// Returns the decision that the entry names, if it is from before an erasure of its customer.
+    pub fn erased_decision(&self, entry: Entry) -> Option<Fact> {
+        let decision = self.erased.iter().flatten().find(|earlier| Some(earlier.key) == entry.fact.decision());
+        decision.map(|earlier| earlier.fact)
     }
 
     /// Returns true if the id was ever erased.
@@ -124,7 +141,11 @@ impl Ledger {
             Fact::CodeRefund { order, offer } if is_undone(order, offer) => Some(Trace::CodeRefund(order, offer)),
             _ => None,
         });
-        traces.collect()
+        let confirmed = self.entries_of(customer).filter_map(|entry| match entry.fact {
+            Fact::Order { order, .. } if entry.source != Source::Page => Some(Trace::ConfirmedOrder(order)),
+            _ => None,
+        });
+        traces.chain(confirmed).collect()
     }
 
     pub(super) fn has(&self, customer: Customer, fact: Fact) -> bool {

@@ -29,6 +29,7 @@ use crate::handlers::warnings;
 use crate::limits::TIMESTAMP_AHEAD_MS_MAX;
 use crate::problem::Problem;
 use crate::wire::field::Name;
+use crate::wire::history::summary::resolve;
 use crate::wire::history::{PastLine, parse_position};
 use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::resolve::find;
@@ -212,7 +213,12 @@ impl<'a> Planner<'a> {
         if offer.zip(owner).is_some_and(|(offer, owner)| offer != owner) {
             faults.add_at("creativeId", "must be a creative of the offer in offerId, but belongs to another offer");
         }
-        if line.outcome.is_some() && line.offer_id.is_none() && line.creative_id.is_none() {
+        let category =
+            line.category_id.as_ref().and_then(|id| find(catalog.categories(), "categoryId", "category", id, faults));
+
+        // Contact policies still count the impressions of a deleted offer.
+        let may_lack_offer = line.exported_by.is_some() && matches!(kind, Some(EventKind::Outcome("impression")));
+        if line.outcome.is_some() && line.offer_id.is_none() && line.creative_id.is_none() && !may_lack_offer {
             faults.add_at("offerId", "is required for an outcome, unless the line has a creativeId");
         }
         let placement = line
@@ -254,7 +260,17 @@ impl<'a> Planner<'a> {
         let export = self.export(&line, offer, faults);
         let position = position_of(&line, faults).filter(|_| export.is_some());
         let has_record = [&line.outcome, &line.event_type, &line.order_id, &line.id].into_iter().any(Option::is_some);
-        if line.empty && (has_record || position.is_none()) {
+        let summary =
+            line.summary.as_ref().and_then(|own| faults.within("summary", |faults| resolve(catalog, own, faults)));
+        let has_place = offer.is_some() || category.is_some() || channel.or(implied).is_some();
+        let has_details = has_place || value.is_some() || line.currency.is_some() || !properties.is_empty();
+        if line.summary.is_some() && (has_record || has_details) {
+            faults.add_at(
+                "summary",
+                "stands for several records; remove the fields of a single one, such as outcome, value or currency",
+            );
+        }
+        if line.empty && (has_record || line.summary.is_some() || position.is_none()) {
             faults.add_at("empty", "applies only to a line without a record that an export has written; remove it");
         }
 
@@ -265,6 +281,7 @@ impl<'a> Planner<'a> {
             && order.is_none()
             && !line.deleted
             && !line.empty
+            && line.summary.is_none()
             && let Some(warning) = warnings::of_event(catalog, event_type)
         {
             self.planned.warnings.insert(format!("{warning}; until then, its lines are skipped"));
@@ -289,8 +306,8 @@ impl<'a> Planner<'a> {
         // The hashes have keys, because a line can name an offer by id or by name. They lack the customer, whose id changes in a merge.
         let subject = (id, line.order_id.is_some(), &line.outcome, &line.event_type, offer);
         let amount = (line.value, line.currency, line.converted_value);
-        let content =
-            xxh3_64(&codec::encode(&(at, day, creative, channel, placement, amount, &line.properties, line.withheld)));
+        let details = (amount, &line.properties, line.withheld, &line.summary);
+        let content = xxh3_64(&codec::encode(&(at, day, category, creative, channel, placement, details)));
         let mut digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some((content, line.occurrence)))));
         if let Some(order) = &order {
             // An export numbers the reports of an order. In other files, an id may be that of an item.
@@ -321,6 +338,7 @@ impl<'a> Planner<'a> {
             order,
             kind,
             offer,
+            category,
             creative,
             channel,
             placement,
@@ -328,7 +346,10 @@ impl<'a> Planner<'a> {
             properties,
             withheld,
         };
-        let record = PastRecord::plan(catalog, request, &self.now);
+        let mut record = PastRecord::plan(catalog, request, &self.now);
+        if let Some(summary) = summary {
+            record.summarize(catalog, summary, &self.now);
+        }
         self.planned.empty_lines += usize::from(line.empty);
         self.push(CustomerId(line.customer_id.0), record);
         Some(())
@@ -343,7 +364,10 @@ impl<'a> Planner<'a> {
         };
 
         let source = xxh3_64(&codec::encode(&(exporter, &*line.customer_id.0))) as u32;
-        let kind = xxh3_64(&codec::encode(&(&line.outcome, &line.event_type, offer, line.refund_id.is_some()))) as u32;
+        let kind = match line.summary {
+            Some(_) => Export::SUMMARIES,
+            None => xxh3_64(&codec::encode(&(&line.outcome, &line.event_type, offer, line.refund_id.is_some()))) as u32,
+        };
         Some(Export { source, kind, at: self.calendar.start_of(date) })
     }
 
@@ -368,8 +392,8 @@ impl<'a> Planner<'a> {
     fn kind<'l>(&self, line: &'l PastLine, faults: &mut Faults) -> Option<EventKind<'l>> {
         let outcomes = self.catalog.outcomes();
         let fault = match (&line.outcome, &line.event_type) {
-            // No metric counts an event without a type, so the profile only learns of the export.
-            (None, None) if line.empty => return Some(EventKind::Event("")),
+            // No metric counts an event without a type.
+            (None, None) if line.empty || line.summary.is_some() => return Some(EventKind::Event("")),
             (None, Some(event_type)) => return Some(EventKind::Event(&event_type.0)),
             (Some(name), None) => match outcomes.get(&name.0) {
                 None => outcomes.unknown(&name.0),

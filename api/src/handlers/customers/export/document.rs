@@ -108,8 +108,6 @@ pub(super) struct CountScope<'a> {
 pub(super) struct Earlier<'a> {
     pub(super) until: String,
     pub(super) counts: Vec<Count<'a>>,
-    /// Upper bound of the exposure count of any entity that `counts` does not list.
-    pub(super) others_at_most: u32,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

@@ -352,7 +352,7 @@ fn entry(at: Option<Timestamp>, span: Option<Span>, tally: &Tally) -> TallyEntry
 }
 
 /// Returns the periods of the customer's own time zone, or else of the tenant's.
-fn frame_of(catalog: &TenantCatalog, profile: &ProfileView, now: Timestamp) -> CalendarFrame {
+pub(super) fn frame_of(catalog: &TenantCatalog, profile: &ProfileView, now: Timestamp) -> CalendarFrame {
     let calendar = Calendar::of(catalog.settings());
     let attribute = catalog.settings().zone_attribute();
 
@@ -421,11 +421,7 @@ fn describe<'a>(
     let count = |(counted, times): &(Counted, u32)| Count { of: names.counted(*counted), times: u64::from(*times) };
     let mark = |hash: u64, offer_id, until| Mark { hash: format!("{hash:016x}"), offer_id, until: iso(until) };
 
-    let history = Profile {
-        exposures: profile.exposures.iter().copied().collect(),
-        interactions: Some(Box::new(interactions.clone())),
-        ..Profile::default()
-    };
+    let history = profile.history();
 
     Export {
         customer_id,
@@ -440,7 +436,6 @@ fn describe<'a>(
         earlier_exposures: (!interactions.older.is_empty()).then(|| Earlier {
             until: iso(interactions.older_until),
             counts: interactions.older.iter().map(count).collect(),
-            others_at_most: interactions.older_rest,
         }),
         outcomes: interactions
             .outcomes

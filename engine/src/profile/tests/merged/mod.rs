@@ -131,6 +131,7 @@ fn responding(
         tenant,
         customer,
         idempotency: Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) },
+        inherited: Default::default(),
         proposition: decision.map(|decision| (DecisionId(decision), 1)),
         decided_at: decision.map(|_| now),
         answerable_until: decision.map(|_| now.plus_ms(90 * DAY_MS)),

@@ -107,6 +107,7 @@ impl Fixture {
             tenant: ann().tenant,
             customer: ann().customer,
             idempotency: Idempotency { key: self.keys, body: 1, until: self.now.plus_ms(DAY_MS) },
+            inherited: Default::default(),
             proposition: proposition.map(|(decision, rank)| (DecisionId(decision), rank)),
             decided_at: Some(self.now),
             answerable_until: Some(self.now.plus_ms(90 * DAY_MS)),

@@ -1,5 +1,7 @@
 //! A line of an import of history.
 
+pub(crate) mod summary;
+
 use proffer_engine::model::settings::currency::Currency;
 use proffer_engine::profile::ledger::readings::ExportPosition;
 use proffer_engine::record;
@@ -21,6 +23,8 @@ record! {
         pub event_type: Option<Name> => "type" = None,
         /// The offer, by id or exact name. An outcome needs this or `creativeId`.
         pub offer_id: Option<Name> => "offerId" = None,
+        /// The category that the offer had at the time, by id or exact name. The default is its present one.
+        pub category_id: Option<Name> => "categoryId" = None,
         /// The creative, by id or exact name. It implies its offer, channel and placement.
         pub creative_id: Option<Name> => "creativeId" = None,
         /// The channel, by id or exact name.
@@ -43,6 +47,8 @@ record! {
         pub converted_value: Option<f64> => "convertedValue" = None,
         /// True if a holdout kept the outcome's offer from the customer. Caps then do not count the outcome.
         pub withheld: bool => "withheld" = false,
+        /// In place of `outcome` or `type`: the total of records that the file does not list one by one.
+        pub summary: Option<PastSummary> => "summary" = None,
         /// Numbers equal lines that have no `id`, from 1. Otherwise they count once.
         pub occurrence: u32 => "occurrence" = 1,
         /// Set by an export of profiles. The tenant that exported a record has counted it, and refuses it.
@@ -55,6 +61,36 @@ record! {
         pub empty: bool => "empty" = false,
         /// True to remove the record that this line has imported before.
         pub deleted: bool => "deleted" = false,
+    }
+}
+
+record! {
+    /// A total for one metric, for one profile cap, or else of impressions for contact policies.
+    pub struct PastSummary {
+        /// The number of records. It must be 1 for a rolling window, which needs the time of each.
+        pub count: u64 => "count",
+        /// The behavioral metric, by id or exact name. The other fields name its group.
+        pub metric: Option<Name> => "metric" = None,
+        /// The `key` of a profile cap of the offer in `offerId`.
+        pub cap: Option<Name> => "cap" = None,
+        /// The offer, by id or exact name.
+        pub offer_id: Option<Name> => "offerId" = None,
+        /// The creative, by id or exact name.
+        pub creative_id: Option<Name> => "creativeId" = None,
+        /// The category, by id or exact name.
+        pub category_id: Option<Name> => "categoryId" = None,
+        /// The channel, by id or exact name.
+        pub channel: Option<Name> => "channel" = None,
+        /// The placement, by id or exact name.
+        pub placement_id: Option<Name> => "placementId" = None,
+        /// The value of the property that the metric groups by.
+        pub property: Option<Name> => "property" = None,
+        /// The sum of the metric's numbers. Required unless the metric is a count.
+        pub sum: Option<f64> => "sum" = None,
+        /// The smallest of those numbers. Required if there are several.
+        pub min: Option<f64> => "min" = None,
+        /// The largest of those numbers. Required if there are several.
+        pub max: Option<f64> => "max" = None,
     }
 }
 

@@ -1,0 +1,246 @@
+//! Metrics, profile caps and contact counts survive a move, also when their facts have left the history (docs/adr/0079).
+
+use std::time::Duration;
+
+use proffer_fuzz::{Choices, soak};
+use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::orders::export;
+use super::refunds::with;
+use super::{NOTHING, Shop, names};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Opens a shop whose history is shorter than the windows of its caps and metrics.
+async fn shop() -> Shop {
+    let shop = Shop::open().await;
+    let mut caps = Vec::new();
+    for event in ["decision", "impression", "click", "conversion"] {
+        for per in [json!("lifetime"), json!("month"), json!({"hours": 720})] {
+            caps.push(json!({"scope": "profile", "limit": 500, "per": per, "countOn": event}));
+        }
+    }
+    let offers = ["b", "c"].map(|id| json!({"id": id, "name": id, "status": "active", "caps": caps}));
+
+    let metric = |name: &str, more: Value| {
+        let selected = json!({"name": name, "outcomes": ["impression", "click", "conversion"], "events": ["buy"]});
+        with(selected, more)
+    };
+    let metrics = [
+        metric("times", json!({})),
+        metric("spent", json!({"aggregation": "sum"})),
+        metric("least", json!({"aggregation": "min"})),
+        metric("mean", json!({"aggregation": "avg", "per": "month"})),
+        metric("recent", json!({"aggregation": "sum", "per": {"hours": 720}})),
+        metric("byOffer", json!({"aggregation": "max", "groupBy": ["offer"]})),
+        metric("bySku", json!({"outcomes": [], "groupBy": ["properties.sku"]})),
+    ];
+
+    shop.import(json!({"offers": offers, "behavioral-metrics": metrics})).await;
+    shop.put("profiles/ann", json!({"segments": []})).await;
+    shop
+}
+
+/// Returns Ann's metrics, contact counts, and uses of each cap.
+async fn counts(shop: &Shop) -> Value {
+    let stored = shop.get("profiles/ann/export").await;
+    let used = stored["caps"].as_array().unwrap().iter().filter(|cap| cap["used"] != 0);
+    let caps = used.map(|cap| (format!("{} {}", cap["offerId"], cap["key"]), cap["used"].clone()));
+    let caps: serde_json::Map<_, _> = caps.filter(|(name, _)| !name.contains("720h")).collect();
+
+    let channels = stored["contactCounts"].as_array().unwrap().iter().map(|count| &count["times"]);
+    json!([shop.get("profiles/ann").await["metrics"], Vec::from_iter(channels), caps])
+}
+
+/// Reports a random fact about Ann.
+async fn act(shop: &Shop, choices: &mut Choices<'_>) {
+    let offer = *choices.pick(&["b", "c"]);
+    let value = 1 + choices.below(90);
+    let order = choices.below(1_000_000).to_string();
+    let outcome = json!({"customerId": "ann", "offerId": offer});
+
+    let (path, body) = match choices.below(6) {
+        0 => {
+            let answer = shop.post("recommend", json!({"customerId": "ann", "channel": "web", "limit": 3})).await;
+            (
+                "respond",
+                json!({"customerId": "ann", "recommendationId": answer["recommendationId"], "rank": 1, "outcome": "impression"}),
+            )
+        }
+        1 => ("events", json!({"customerId": "ann", "type": "buy", "value": value, "properties": {"sku": offer}})),
+        2 => ("events", json!({"customerId": "ann", "type": "buy", "value": value, "orderId": order})),
+        3 => ("respond", with(outcome, json!({"outcome": "conversion", "conversionValue": value, "orderId": order}))),
+        4 => ("respond", with(outcome, json!({"outcome": "conversion", "conversionValue": value}))),
+        _ => ("respond", with(outcome, json!({"outcome": "click"}))),
+    };
+
+    // Each impression has a decision, as an import assumes.
+    shop.post("recommend", json!({"customerId": "ann", "channel": "web", "limit": 3})).await;
+    shop.report(path, body).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_count_survives_each_of_several_moves_whatever_has_aged() {
+    for seed in 0..soak(3) {
+        let bytes =
+            Vec::from_iter((0..256).flat_map(|index| xxh3_64(format!("{seed} {index}").as_bytes()).to_le_bytes()));
+        let mut choices = Choices::new(&bytes);
+        let old = shop().await;
+        let new = shop().await;
+        old.set_quotas(json!({"historySeconds": 10 * 86_400})).await;
+
+        for _ in 0..4 {
+            for _ in 0..6 {
+                let days = *choices.pick(&[0, 1, 1, 3, 12]);
+                [&old, &new].iter().for_each(|shop| shop.node.clock.advance(DAY * days + Duration::from_secs(1)));
+                act(&old, &mut choices).await;
+            }
+
+            let mut lines = export(&old).await;
+            if choices.flag() {
+                lines.reverse();
+            }
+            for _ in 0..2 {
+                new.import(json!({"history": lines})).await;
+                assert_eq!(counts(&new).await, counts(&old).await, "seed {seed}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lifetime_cap_and_a_lifetime_policy_still_block_after_a_move() {
+    let once = json!({"scope": "profile", "limit": 1, "countOn": "conversion"});
+    let policy =
+        json!({"name": "Once", "ruleType": "customer_total_cap", "config": {"maxTotal": 1, "periodType": "alltime"}});
+
+    for outcome in ["conversion", "impression"] {
+        let old = Shop::with_cap(once.clone()).await;
+        let new = Shop::with_cap(once.clone()).await;
+        new.post("contact-policies", policy.clone()).await;
+
+        let line = json!({"customerId": "ann", "timestamp": "2024-01-01", "offerId": "A", "outcome": outcome});
+        old.import(json!({"history": [line]})).await;
+        new.import(json!({"history": export(&old).await})).await;
+        assert_eq!(names(&new.recommend("ann").await), NOTHING, "{outcome}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_metric_keeps_the_outcomes_of_a_deleted_offer_and_opt_outs_in_a_move() {
+    let old = Shop::open().await;
+    let new = Shop::open().await;
+    for shop in [&old, &new] {
+        shop.post("behavioral-metrics", json!({"name": "answers", "outcomes": ["click", "opt_out"]})).await;
+    }
+
+    old.import(json!({"offers": [{"id": "gone", "name": "Gone", "status": "active"}]})).await;
+    for (offer, outcome) in [("gone", "click"), ("a", "opt_out")] {
+        old.report("respond", json!({"customerId": "ann", "offerId": offer, "outcome": outcome})).await;
+    }
+    old.put("offers/gone", json!({"status": "archived"})).await;
+    old.node.ok("DELETE", "/api/v1/offers/gone?force=true", "").await;
+
+    new.import(json!({"history": export(&old).await})).await;
+    assert_eq!(new.get("profiles/ann").await["metrics"]["answers"], 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_counts_the_impressions_of_a_deleted_offer_after_two_moves() {
+    let shops = [Shop::open().await, Shop::open().await, Shop::open().await];
+    shops[0].import(json!({"offers": [{"id": "gone", "name": "Gone", "status": "active"}]})).await;
+    shops[0].report("respond", json!({"customerId": "ann", "offerId": "gone", "outcome": "impression"})).await;
+    shops[0].put("offers/gone", json!({"status": "archived"})).await;
+    shops[0].node.ok("DELETE", "/api/v1/offers/gone?force=true", "").await;
+
+    let policy =
+        json!({"name": "Once", "ruleType": "customer_total_cap", "config": {"maxTotal": 1, "periodType": "daily"}});
+    shops[2].post("contact-policies", policy).await;
+    for [old, new] in shops.array_windows() {
+        new.import(json!({"history": export(old).await})).await;
+    }
+
+    assert_eq!(names(&shops[2].recommend("ann").await), NOTHING);
+    shops[2].travel_to("2026-06-03T00:00:00Z");
+    assert_eq!(names(&shops[2].recommend("ann").await), ["A"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_counts_once_in_a_move_after_its_offer_has_changed_its_category() {
+    let records = [
+        ("respond", json!({"outcome": "impression"}), "old"),
+        ("respond", json!({"outcome": "dismiss"}), "old"),
+        ("respond", json!({"outcome": "dismiss", "orderId": "1"}), "old"),
+        ("events", json!({"type": "buy"}), "new"),
+    ];
+    for (path, record, category) in records {
+        let old = Shop::open().await;
+        let new = Shop::open().await;
+        let outcomes = Vec::from_iter(record["outcome"].as_str());
+        let metric = json!({"name": "m", "outcomes": outcomes, "events": ["buy"], "groupBy": ["category"]});
+        for shop in [&old, &new] {
+            let categories = ["old", "new"].map(|id| json!({"id": id, "name": id}));
+            shop.import(json!({"categories": categories, "behavioral-metrics": [metric]})).await;
+        }
+
+        old.put("offers/a", json!({"categoryId": "old"})).await;
+        old.report(path, with(json!({"customerId": "ann", "offerId": "A"}), record.clone())).await;
+        for shop in [&old, &new] {
+            shop.put("offers/a", json!({"categoryId": "new"})).await;
+        }
+
+        new.import(json!({"history": export(&old).await})).await;
+        let counted = &new.get("profiles/ann").await["metrics"]["m"];
+        assert_eq!(*counted, json!([{"categoryId": category, "value": 1}]), "{record}");
+    }
+}
+
+fn summary(summary: Value) -> Value {
+    json!({"customerId": "ann", "timestamp": "2026-06-01T09:00:00Z", "summary": summary})
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_summary_counts_once_and_can_be_removed() {
+    let shop = shop().await;
+    shop.report("events", json!({"customerId": "ann", "type": "buy", "value": 50})).await;
+    let before = counts(&shop).await;
+
+    let summaries = [
+        json!({"metric": "least", "count": 3, "sum": 90, "min": 10, "max": 60}),
+        json!({"metric": "bySku", "property": "bike", "count": 2}),
+        json!({"offerId": "b", "cap": "profile-lifetime-click", "count": 7}),
+        json!({"count": 12}),
+    ];
+    for line in summaries.map(summary) {
+        shop.import(json!({"history": [line]})).await;
+        assert_eq!(shop.import(json!({"history": [line]})).await["kinds"][0]["unchanged"], 1);
+        assert_ne!(counts(&shop).await, before, "{line}");
+
+        shop.import(json!({"history": [with(line.clone(), json!({"deleted": true}))]})).await;
+        assert_eq!(counts(&shop).await, before, "{line}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_summary_that_does_not_fit_its_metric_or_cap_is_refused() {
+    let shop = shop().await;
+    let cases = [
+        (json!({"metric": "spent", "count": 3}), "/summary/sum"),
+        (json!({"metric": "least", "count": 3, "sum": 90}), "/summary/min"),
+        (json!({"metric": "recent", "count": 3, "sum": 90}), "/summary/count"),
+        (json!({"metric": "bySku", "count": 3}), "/summary/property"),
+        (json!({"metric": "times", "offerId": "b", "count": 3}), "/summary/offerId"),
+        (json!({"metric": "nothing", "count": 3}), "/summary/metric"),
+        (json!({"offerId": "b", "cap": "nothing", "count": 3}), "/summary/cap"),
+        (json!({"offerId": "b", "channel": "web", "count": 3}), "/summary/channel"),
+        (json!({"count": 0}), "/summary/count"),
+    ];
+    for (line, pointer) in cases {
+        let problem = shop.refused("POST", "import", json!({"history": [summary(line)]})).await;
+        assert!(problem.contains(pointer), "{pointer}: {problem}");
+    }
+
+    let in_yen = with(summary(json!({"metric": "spent", "count": 1, "sum": 8_000})), json!({"currency": "JPY"}));
+    assert!(shop.refused("POST", "import", json!({"history": [in_yen]})).await.contains("/summary"));
+}
