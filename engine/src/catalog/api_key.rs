@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::catalog::command::TOKEN_MARK;
 use crate::catalog::command::{NewApiKey, Role};
@@ -41,6 +42,13 @@ pub struct ApiSecret {
     pub created_at: Timestamp,
     /// Expiry time of the secret; [`Timestamp::FOREVER`] if it never expires.
     pub until: Timestamp,
+}
+
+impl ApiSecret {
+    /// Returns a number that tells this secret from the key's other ones.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        xxh3_64(&self.mac)
+    }
 }
 
 impl ApiKey {

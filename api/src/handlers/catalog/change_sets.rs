@@ -308,7 +308,7 @@ fn page_start(ctx: &RequestContext, set: &ChangeSet) -> Result<u32, Problem> {
 
 impl StoredChangeSet {
     fn listed(set: &ChangeSet) -> Self {
-        let event = |Signature { actor, at }: &Signature| ChangeSetEvent { by: actor.name.clone(), at: iso(*at) };
+        let event = |Signature { actor, at, .. }: &Signature| ChangeSetEvent { by: actor.name.clone(), at: iso(*at) };
         let counts = |(kind, counts): (&String, &WriteCounts)| {
             let WriteCounts { created, updated, deleted } = *counts;
             ChangeSetCounts { kind: kind.clone(), created, updated, deleted }

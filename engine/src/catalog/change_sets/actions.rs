@@ -9,6 +9,7 @@ use super::run::{Run, Runner, Source};
 use super::undo::{Removal, nothing_to_revert};
 use super::{ChangeSet, Piece, SetAction, Signature, Subject, When};
 use crate::catalog::Catalog;
+use crate::catalog::api_key::ApiSecret;
 use crate::catalog::command::{Actor, Op, Stamp};
 use crate::catalog::refusal::{Changed, Refusal, shown, start_of};
 use crate::catalog::tenant::TenantCatalog;
@@ -163,7 +164,8 @@ impl TenantCatalog {
 
 impl Runner<'_> {
     fn signature(&self) -> Signature {
-        Signature { actor: self.stamp.actor.clone(), at: self.stamp.at }
+        let secret = self.catalog.secret_of(self.stamp.actor).map(ApiSecret::fingerprint);
+        Signature { actor: self.stamp.actor.clone(), at: self.stamp.at, secret }
     }
 
     /// Applies an action to the set `id`. An action with a transaction is checked before it, and again after it.
@@ -437,7 +439,7 @@ impl Runner<'_> {
 
         // A revert restores the values that were really replaced.
         self.take_content(&mut set, &run);
-        let publication = Some((Signature { actor: publisher.actor.clone(), at: self.stamp.at }, self.stamp.revision));
+        let publication = Some((Signature { at: self.stamp.at, ..publisher.clone() }, self.stamp.revision));
         let set = ChangeSet { publication, schedule: None, suspension: None, ..set };
         Ok(Outcome::Set(Box::new(set), Some(Box::new(run))))
     }
@@ -471,11 +473,9 @@ impl Runner<'_> {
     }
 
     /// Returns false if the key of an action was revoked or rotated since, or has expired. A rotation answers a theft.
-    fn is_still_valid(&self, Signature { actor, at }: &Signature) -> bool {
-        actor.key.as_ref().is_none_or(|(home, id)| {
-            let key = self.catalog.tenant(home).and_then(|tenant| tenant.api_key(id));
-            key.is_some_and(|key| key.secret.created_at <= *at && self.stamp.at < key.secret.until)
-        })
+    fn is_still_valid(&self, Signature { actor, secret, .. }: &Signature) -> bool {
+        let is_valid = |current: &ApiSecret| *secret == Some(current.fingerprint()) && self.stamp.at < current.until;
+        actor.key.is_none() || self.catalog.secret_of(actor).is_some_and(is_valid)
     }
 
     fn revert(

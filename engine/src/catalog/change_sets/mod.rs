@@ -129,6 +129,8 @@ pub struct Signature {
     pub actor: Actor,
     /// Cluster time of the action.
     pub at: Timestamp,
+    /// The fingerprint of the secret that the actor's API key had then. Times would not do, because they come from different nodes.
+    pub(crate) secret: Option<u64>,
 }
 
 /// An action on a change set.

@@ -11,6 +11,7 @@ use super::approval::revokes;
 use super::content::{Separate, Version};
 use super::run::{Run, Runner, Source};
 use super::{ChangeSet, Content, Failures, Piece, SetAction, Subject};
+use crate::catalog::api_key::ApiSecret;
 use crate::catalog::command::{Actor, Op, Stamp};
 use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::refusal::{Changed, Refusal};
@@ -38,6 +39,8 @@ pub(crate) struct Transaction {
     /// The revision of the first command.
     id: Revision,
     actor: Actor,
+    /// The fingerprint of the secret that the actor's API key had at the first command.
+    secret: Option<u64>,
     /// The time of the latest command.
     at: Timestamp,
     /// The id of the set and the action on it, without its changes; `None` for an entity route.
@@ -233,12 +236,10 @@ impl Catalog {
         let Stamp { actor, at, revision, .. } = *stamp;
         let revoked = BTreeSet::new();
         let runs = Separate(runs);
-        self.advance(
-            tenant,
-            Transaction { id: revision, actor: actor.clone(), at, action, sets, is_urgent, revoked, runs },
-            true,
-            stamp,
-        )
+        let secret = self.secret_of(actor).map(ApiSecret::fingerprint);
+        let transaction =
+            Transaction { id: revision, actor: actor.clone(), secret, at, action, sets, is_urgent, revoked, runs };
+        self.advance(tenant, transaction, true, stamp)
     }
 
     /// Applies a further command of the open transaction `id`.
@@ -249,6 +250,7 @@ impl Catalog {
         step: &Step,
         stamp: &Stamp<'_>,
     ) -> Result<Changed, Refusal> {
+        let secret = self.secret_of(stamp.actor).map(ApiSecret::fingerprint);
         let tenant = self.tenant_mut(tenant_id)?;
         let place = tenant.transactions.iter().position(|open| open.id == id && open.actor == *stamp.actor);
         let place = place.ok_or_else(|| interrupted("another write took over"))?;
@@ -258,6 +260,9 @@ impl Catalog {
         };
 
         let mut transaction = Transaction::clone(&tenant.transactions[place]);
+        if transaction.secret != secret {
+            return Err(interrupted("your API key was rotated"));
+        }
         for (id, revision) in &transaction.sets {
             if tenant.change_set(id).is_none_or(|set| set.revision != *revision) {
                 return Err(interrupted(&format!("somebody changed the change set {id}")));

@@ -310,6 +310,34 @@ fn a_revoked_key_can_only_cancel_its_transaction() {
 }
 
 #[test]
+fn a_key_signs_until_its_rotation_whatever_the_clocks_of_the_nodes_say() {
+    let mut fixture = Fixture::furnished();
+    schedule(&mut fixture, "set", r#"{"priority": 1}"#, LATER);
+    let [reschedule, due] = [When::At(LATER.plus_ms(1)), When::Due].map(|when| publication(&fixture, "set", when));
+
+    let tenant = TenantId::new("t");
+    let actor = Actor { key: Some((tenant.clone(), "key".to_owned())), ..Actor::system("editor") };
+    let mut apply = |actor: &Actor, offset_ms, op| {
+        let command = Command { tenant: tenant.clone(), actor: actor.clone(), at: LATER.plus_ms(offset_ms), op };
+        fixture.catalog.apply(Revision(fixture.tenant().revision().0 + 1), &command)
+    };
+
+    // Each command comes from a node whose clock is behind that of the one before.
+    let admin = Actor::system("admin");
+    apply(&admin, -10, Op::CreateApiKey(editor_key())).unwrap();
+    apply(&actor, -20, reschedule).unwrap();
+    let id = apply(&actor, -30, long_import()).unwrap().open.unwrap();
+
+    let rotation = Op::RotateApiKey { id: "key".to_owned(), mac: [8; 32], expires_at: None, earlier_until: LATER };
+    apply(&admin, -40, rotation).unwrap();
+    assert!(apply(&actor, -30, Op::Transaction { id, step: Step::Continue(None) }).is_err());
+    apply(&actor, -30, Op::Transaction { id, step: Step::Cancel }).unwrap();
+
+    apply(&admin, 1, due).unwrap();
+    assert_eq!(fixture.tenant().change_set("set").unwrap().status(), ChangeSetStatus::Suspended);
+}
+
+#[test]
 fn a_huge_change_is_refused_by_a_command_that_replicas_can_read() {
     let set = Value::text("x".repeat(codec::MAX_ENCODED_BYTES));
     let changes = vec![Change { set, ..Change::of(&Subject::Settings) }].into();

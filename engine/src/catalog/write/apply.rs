@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::catalog::Catalog;
+use crate::catalog::api_key::ApiSecret;
 use crate::catalog::change_sets::Step;
 use crate::catalog::command::{Actor, Command, Op, Stamp};
 use crate::catalog::derived::put;
@@ -72,6 +73,12 @@ impl Catalog {
             changed = self.resume(tenant, id, &Step::Continue(None), &stamp)?;
         }
         Ok(changed)
+    }
+
+    /// Returns the current secret of the actor's API key; `None` if the actor has no key, or if it was revoked.
+    pub(crate) fn secret_of(&self, actor: &Actor) -> Option<&ApiSecret> {
+        let (home, id) = actor.key.as_ref()?;
+        Some(&self.tenants.get(home)?.api_key(id)?.secret)
     }
 
     /// Refuses an actor whose API key was revoked.
