@@ -106,7 +106,7 @@ pub fn summaries(
 /// The numbers that the records give each series of a metric, with their times.
 type Occurrences = BTreeMap<(MetricKey, u32, Group), Vec<(Timestamp, Micros)>>;
 
-/// What an import counts for the records of one profile.
+/// The counts that an import will derive from the exported records of one profile.
 struct Exported<'a> {
     catalog: &'a TenantCatalog,
     profile: &'a Profile,

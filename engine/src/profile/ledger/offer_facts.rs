@@ -102,7 +102,7 @@ pub(crate) struct Implied {
     pub(crate) review: Option<Box<Review>>,
 }
 
-/// What an outcome has counted by itself, so that a later fact can move or withdraw it.
+/// The counts that an outcome has added by itself. They are kept so that a later fact can move or withdraw them.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct OwnCount {
     pub(crate) origin: Origin,
