@@ -329,7 +329,7 @@ mod tests {
         learning.hear(vec![counted(3, 0, 5), counted(u16::MAX, 0, 5)]);
         assert_eq!((known(&learning), learning.marks().len()), (0, 0));
         learning.hear(vec![counted(0, u64::MAX, u64::MAX), counted(1, u64::MAX, u64::MAX)]);
-        assert_eq!(known(&learning), u64::MAX / 100, "absurd, and no panic");
+        assert_eq!(known(&learning), 0, "a total below 0 counts as none");
     }
 
     #[test]

@@ -77,11 +77,6 @@ pub const METRIC_GROUP_BYTES: usize = 255;
 /// Maximum number of experiments that a profile takes part in at once. The outcome windows of all of them together are
 /// limited by [`INTERACTIONS_PER_PROFILE`].
 pub const EXPERIMENTS_PER_PROFILE: usize = 64;
-/// Maximum number of outcome types kept for a customer in one experiment. It covers all types that a tenant can have.
-pub const OUTCOMES_PER_EXPERIMENT: usize = CUSTOM_OUTCOMES_MAX + 24;
-/// Maximum number of pairs of offer and outcome type kept for a customer in one experiment.
-/// Further outcomes are kept without their offer.
-pub const REACTIONS_PER_EXPERIMENT: usize = 512;
 /// Maximum number of orders that only web pages have reported, for one profile and day.
 pub const PAGE_ORDERS_PER_DAY: usize = 10;
 /// Maximum number of event types in the setting `purchaseEvents`.

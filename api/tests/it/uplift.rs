@@ -138,3 +138,37 @@ async fn a_model_without_uplift_shows_what_flows_without_a_model_learned_and_bad
     }
     assert_eq!(node.call("GET", "/api/v1/algorithm-models/none/uplift", "").await.status, StatusCode::NOT_FOUND);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_person_whose_two_ids_were_enrolled_counts_once_after_their_merge() {
+    let node = Node::start().await;
+    node.create("channels", r#"{"name": "web"}"#).await;
+    for name in ["A", "B"] {
+        node.create("offers", &json!({"name": name, "status": "active"}).to_string()).await;
+    }
+    let config = json!({"learner": "t", "features": [{"expression": "attributes.kind", "bins": [{"values": ["x"]}]}]});
+    let model = json!({"name": "who", "modelType": "uplift", "config": config});
+    let model = node.create("algorithm-models", &model.to_string()).await;
+    let experiment = json!({"experiment": {"enabled": true, "holdoutPercent": 50}});
+    publish(&node, "teach", experiment, json!({"upliftModelKey": "who"})).await;
+
+    // The persons buy under no id, under either one, or under both. An order counts for both offers.
+    for person in 0..16 {
+        for (id, buys) in [(format!("guest{person}"), person & 1 == 1), (format!("c{person}"), person & 2 == 2)] {
+            node.clock.advance(Duration::from_secs(1));
+            recommend(&node, "teach", &id, "x").await;
+            if buys {
+                let order = (person & 4 == 4).then_some(&id);
+                let bought = json!({"customerId": id, "offerId": "A", "outcome": "conversion", "orderId": order, "idempotencyKey": "1"});
+                node.ok("POST", "/api/v1/respond", &bought.to_string()).await;
+            }
+        }
+    }
+    learned(&node, &model, 32, 24).await;
+
+    for person in 0..16 {
+        let from = json!({"from": format!("guest{person}")});
+        node.ok("POST", &format!("/api/v1/profiles/c{person}/merge"), &from.to_string()).await;
+    }
+    learned(&node, &model, 16, 18).await;
+}

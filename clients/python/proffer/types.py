@@ -1144,6 +1144,8 @@ class EmptyHistory(TypedDict):
     exportPosition: str
     exportedAt: str
     exportedBy: str
+    hadHistory: NotRequired[bool]
+    mergedInto: NotRequired[str | None]
     timestamp: str
 
 
@@ -1212,7 +1214,6 @@ class Event(TypedDict):
 class EventAnswer(TypedDict):
     duplicate: bool
     exceedsOrder: NotRequired[bool]
-    ignored: NotRequired[bool]
     recorded: bool
     repeat: NotRequired[bool]
     waitingForOrder: NotRequired[bool]
@@ -2712,7 +2713,6 @@ class Respond(TypedDict):
 class RespondAnswer(TypedDict):
     duplicate: bool
     exceedsOrder: NotRequired[bool]
-    ignored: NotRequired[bool]
     late: bool
     overCap: bool
     recorded: bool
@@ -3237,18 +3237,12 @@ class Tags(TypedDict):
     nextCursor: str | None
 
 
-TallyEntry = TypedDict(
-    "TallyEntry",
-    {
-        "at": NotRequired[str | None],
-        "count": int,
-        "from": NotRequired[str],
-        "max": float,
-        "min": float,
-        "sum": float,
-        "until": NotRequired[str],
-    },
-)
+class TallyEntry(TypedDict):
+    at: NotRequired[str | None]
+    count: int
+    max: float
+    min: float
+    sum: float
 
 
 class Target(TypedDict):
@@ -4675,6 +4669,8 @@ class ListedRecord(TypedDict):
     convertedValue: NotRequired[float | None]
     creativeId: NotRequired[str | None]
     currency: NotRequired[str | None]
+    exemptCaps: NotRequired[list[str]]
+    exemptMetrics: NotRequired[list[str]]
     exportPosition: str
     exportedAt: str
     exportedBy: str

@@ -4358,6 +4358,8 @@ export interface components {
             exportPosition: string;
             exportedAt: string;
             exportedBy: string;
+            hadHistory?: boolean;
+            mergedInto?: string | null;
             timestamp: string;
         };
         Ends: {
@@ -4491,7 +4493,6 @@ export interface components {
         EventAnswer: {
             duplicate: boolean;
             exceedsOrder?: boolean;
-            ignored?: boolean;
             recorded: boolean;
             repeat?: boolean;
             waitingForOrder?: boolean;
@@ -5296,6 +5297,8 @@ export interface components {
             convertedValue?: number | null;
             creativeId?: string | null;
             currency?: string | null;
+            exemptCaps?: string[];
+            exemptMetrics?: string[];
             exportPosition: string;
             exportedAt: string;
             exportedBy: string;
@@ -6843,7 +6846,6 @@ export interface components {
         RespondAnswer: {
             duplicate: boolean;
             exceedsOrder?: boolean;
-            ignored?: boolean;
             late: boolean;
             overCap: boolean;
             recorded: boolean;
@@ -7676,11 +7678,9 @@ export interface components {
         TallyEntry: {
             at?: string | null;
             count: number;
-            from?: string;
             max: number;
             min: number;
             sum: number;
-            until?: string;
         };
         Target: {
             learners: string[];

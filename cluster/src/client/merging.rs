@@ -20,7 +20,7 @@ use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{LeftBehind, Merge, MergeStep, ProfileTransfer, ShardOp};
 use proffer_engine::profile::state::merges::{Arrival, Arriving, Leaving, MergeId, Merges};
-use proffer_engine::profile::state::suppression::{ErasedOrder, Heirs};
+use proffer_engine::profile::state::suppression::ErasedOrder;
 use proffer_engine::time::{Span, Timestamp};
 use tokio::time::{Instant, sleep};
 
@@ -33,8 +33,8 @@ use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS, MOVES_MAX};
 
 /// The reason for refusing a merge of two profiles that do not fit into one.
 const TOO_LARGE: &str = "the merged profile would exceed the quota factBytes, or the limit on attributes, segments, rows, promotion \
-                         codes, experiments or opt-outs; remove data from one of the two profiles first, and until then \
-                         send opt-outs to both ids";
+                         codes, experiments, opt-outs or orders from pages; remove data from one of the two profiles first, \
+                         and until then send opt-outs to both ids";
 
 /// Drives merges of profiles from step to step.
 pub(crate) struct Merging {
@@ -539,8 +539,8 @@ impl Handle {
         own.retain(|arrival| arrival.from == *customer);
         check_settled(&own).and(check_settled(&arrivals))?;
 
-        let inherited = person.orders_after_erasure().into_iter().filter(|order| order.heirs == Heirs::All);
-        let orders: Vec<_> = inherited.map(|order| ErasedOrder { heirs: Heirs::Nobody, ..order }).collect();
+        let inherited = person.orders_after_erasure().into_iter().filter_map(ErasedOrder::for_device);
+        let orders: Vec<_> = inherited.collect();
 
         let forgotten = arrivals.iter().map(async |arrival| {
             let alias_end = self.alias_end(tenant, customer, arrival, deadline).await?;

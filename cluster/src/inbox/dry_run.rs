@@ -247,7 +247,7 @@ impl Inputs {
 
         let escrow = reader.escrow(view.number);
         let take = take_of(&view.snapshot, subject, &mut Binding::new(), &escrow, request, decision, at, taking)?;
-        Some(measure_take(&view.catalog, subject.profile, Box::new(Take { enrollments, ..take }), at))
+        Some(measure_take(&view.catalog, subject.profile, Box::new(Take { enrollments, ..take })))
     }
 
     /// Performs a dry run, which reserves nothing. Records a trace if the call asks for one.

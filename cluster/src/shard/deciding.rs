@@ -13,7 +13,6 @@ use proffer_engine::profile::command::{Leader, Release, ShardOp, Take};
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Sequence;
-use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use crate::catalog::view::TenantView;
@@ -176,7 +175,7 @@ impl ShardLeader {
             return self.update_codes_first(update, leader);
         }
 
-        let op = self.measure_take(take, &id, &draft.decided.view, draft.decided.at);
+        let op = self.measure_take(take, &id, &draft.decided.view);
         Ok(Step::Take { op, revision, id, draft, supersedes: call.supersedes.is_some() })
     }
 
@@ -197,14 +196,11 @@ impl ShardLeader {
     }
 
     /// Returns the operation that makes a decision's reservations and updates the behavioral metrics.
-    fn measure_take(&mut self, take: Box<Take>, id: &ProfileId, view: &TenantView, now: Timestamp) -> ShardOp {
+    fn measure_take(&self, take: Box<Take>, id: &ProfileId, view: &TenantView) -> ShardOp {
         if view.catalog.metrics().is_empty() {
             return ShardOp::Take(take);
         }
-        let (_, _, frame) = self.caches.of(view, now);
-        let reader = self.overlay.view(&self.state);
-        let at = view.snapshot.customer_instant(reader.subject(id), now).unwrap_or(Moment { now, frame });
-        measuring::measure_take(&view.catalog, reader.profile(id), take, &at)
+        measuring::measure_take(&view.catalog, self.overlay.view(&self.state).profile(id), take)
     }
 
     /// Logs a panic and resets the caches, which may be half written.

@@ -1,14 +1,15 @@
 //! Outcomes and events: the command that records one.
 
 use proffer_engine::catalog::outcomes::REDEMPTION;
+use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::limits::PROFILE_TRANSFER_BYTES;
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, Plan, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{Leader, ShardCommand, ShardOp};
-use proffer_engine::profile::ledger::facts::Order;
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
@@ -22,7 +23,6 @@ use crate::shard::leader::{ShardLeader, Step};
 use crate::shard::plan::guarded;
 use crate::shard::retry::{idempotency, stored_key};
 use crate::types::error::Error;
-use crate::types::limits::COMMAND_PLANS_MAX;
 
 /// Returns true if the customer, whose id has the keyed hash `digest`, was erased after `at`. `reader` may be ahead of `state`.
 pub(super) fn was_erased_after(
@@ -38,6 +38,12 @@ pub(super) fn was_erased_after(
     let is_just_after = trust == Trust::Key && is_logged_after(at.plus_ms(-ERASURE_TICK_MS));
     is_logged_after(at.plus_ms(1))
         || was_erased_since(reader, tenant, digest, at.plus_ms(if is_just_after { ERASURE_TICK_MS } else { 0 }))
+}
+
+/// Returns true if a command with its plans fits in a log record that every replica can decode.
+pub(super) fn fits_in_log(command: &ShardCommand) -> bool {
+    let bytes = codec::encode(command);
+    bytes.len() <= PROFILE_TRANSFER_BYTES && codec::decode::<ShardCommand>("a command", &bytes).is_ok()
 }
 
 impl ShardLeader {
@@ -133,14 +139,10 @@ impl ShardLeader {
         let frame = own.as_ref().unwrap_or(view.snapshot.calendar()).frame(command.now);
         let at = Moment { now: command.now, frame };
 
-        let plans = &mut command.caller.plans;
-        let known = plans.len();
-        for plan in assumed.iter().filter_map(|plan| plan.renewed(&view.catalog, (subject.profile, &escrow), &at)) {
-            if plans.len() < COMMAND_PLANS_MAX && !plans.contains(&plan) {
-                plans.push(plan);
-            }
-        }
-        plans.len() > known
+        let renewed = Plan::renew_all(assumed, &view.catalog, (subject.profile, &escrow), &at);
+        let has_changed = !renewed.is_empty();
+        command.caller.plans.extend(renewed);
+        has_changed
     }
 
     /// Returns true if the customer was erased after the outcome's decision, or else after the outcome's own time.
@@ -179,16 +181,11 @@ impl ShardLeader {
         let idempotency = idempotency(key, now.plus_ms(view.catalog.quotas().outcome_key_ms()));
 
         let escrow = reader.escrow(view.number);
-        let complete = |order: Option<&mut Order>| {
-            if let Some(order) = order {
-                order.is_excess = provenance.is_excess;
-            }
-        };
 
         let request = match event {
             CustomerEvent::Event(request) => {
                 let mut event = measure_event(&view.catalog, subject.profile, request, idempotency, &at);
-                complete(event.order.as_deref_mut());
+                event.order.iter_mut().for_each(|order| order.is_excess = provenance.is_excess);
                 return Ok(ShardOp::Event(event));
             }
             CustomerEvent::Outcome(request) => request,
@@ -232,7 +229,7 @@ impl ShardLeader {
         };
 
         let mut respond = plan_respond(&view.catalog, subject.profile, &escrow, planned, &at);
-        complete(respond.order.as_deref_mut());
-        Ok(measure_respond(&view.catalog, subject.profile, respond, &at))
+        respond.order.iter_mut().for_each(|order| order.is_excess = provenance.is_excess);
+        Ok(measure_respond(&view.catalog, subject.profile, respond))
     }
 }

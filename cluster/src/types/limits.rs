@@ -111,8 +111,6 @@ pub const GATHER_ROUNDS: usize = 3;
 pub const ENTRY_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of commands in one log entry.
 pub const ENTRY_COMMANDS_MAX: usize = 4_096;
-/// Maximum number of plans in one command, so that replicas can decode it. Further facts keep the plans that they arrived with.
-pub const COMMAND_PLANS_MAX: usize = 512;
 /// Estimated overhead of each command in a log entry, in bytes.
 pub const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// Maximum number of times a decision is retried because `apply` refused the units that it takes.

@@ -279,10 +279,10 @@ pub(crate) fn measures<'a>(
     snapshot: &'a Snapshot,
     profile: Option<&'a Profile>,
     request: &Request,
-    at: &Instant,
+    at: &'a Instant,
 ) -> Measures<'a> {
     let readable = request.readable.is_some().then(|| &snapshot.shared.impression_metrics[..]);
-    Measures { metrics: &snapshot.shared.metrics, profile, readable, channel: request.channel, now: at.now }
+    Measures { metrics: &snapshot.shared.metrics, profile, readable, channel: request.channel, at: Some(at) }
 }
 
 /// Returns the customer's values of the metrics that the catalog reads, by fact slot. O(metrics that are read).

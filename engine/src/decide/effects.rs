@@ -363,6 +363,6 @@ fn impression_metrics(ctx: &DecisionContext<'_>, decision: &Decision) -> Vec<Ser
     let is_read = |series: &Series| {
         ctx.shared.impression_metrics.contains(&series.metric) && series.group.offer.is_none_or(was_given)
     };
-    let rolling_ms = |key| ctx.shared.metrics.iter().find(|metric| metric.key == key)?.rolling_ms;
-    ctx.profile.and_then(Profile::metrics).map_or(Vec::new(), |metrics| metrics.frozen(ctx.at.now, rolling_ms, is_read))
+    let window_of = |key| Some(ctx.shared.metrics.iter().find(|metric| metric.key == key)?.window_in(&ctx.at.frame));
+    ctx.profile.and_then(Profile::metrics).map_or(Vec::new(), |metrics| metrics.frozen(ctx.at.now, window_of, is_read))
 }

@@ -97,14 +97,15 @@ impl Situation<'_> {
             let customer = self.request.customer.clone();
             Some(ShardOp::Hold(Box::new(Hold { tenant, customer, offer, cart, units, promise })))
         };
-        let record = |respond| Some(measure_respond(catalog, self.subject.profile, respond, &at));
+        let record = |respond| Some(measure_respond(catalog, self.subject.profile, respond));
 
         let is_undone = order.as_ref().map(OrderFacts::is_undone);
-        match (&call.step, is_undone.or_else(|| self.is_erased_refund(&respond).then_some(true))) {
+        match (&call.step, is_undone.or_else(|| self.was_erased_undone(&respond))) {
             (CodeStep::Redeem(_), Some(true)) => return Err(Rejection::Refunded.into()),
             (CodeStep::Redeem(_), Some(false)) | (CodeStep::Refund(_), Some(true)) => {
                 return Ok((Accepted { is_repeat: true, ..accepted }, None));
             }
+            (CodeStep::Refund(_), Some(false)) if order.is_none() => return Err(Rejection::ErasedOrder.into()),
             (CodeStep::Refund(_), Some(false)) => return Ok((accepted, record(respond))),
             (CodeStep::Release, _) if holds().any(|hold| hold.cart == cart) => {
                 return Ok((accepted, hold(Vec::new(), None)));
@@ -275,12 +276,10 @@ impl Situation<'_> {
         orders.get(respond.order.as_ref()?.hash).filter(|order| self.at.now < order.until)
     }
 
-    /// Returns true if the order's redemption was refunded before the customer's erasure.
-    fn is_erased_refund(&self, respond: &Respond) -> bool {
-        let history = self.subject.profile.and_then(|profile| profile.interactions.as_ref());
-        history
-            .zip(respond.order.as_ref())
-            .is_some_and(|(history, order)| history.is_erased_refund(order.hash, self.at.now))
+    /// Returns whether the order's redemption was refunded before the customer's erasure; `None` if none was erased.
+    fn was_erased_undone(&self, respond: &Respond) -> Option<bool> {
+        let history = self.subject.profile?.interactions.as_ref()?;
+        history.was_erased_undone(respond.order.as_ref()?.hash, self.at.now)
     }
 
     /// Returns the units that the customer holds for the offer. The next command frees those that have expired.

@@ -117,33 +117,39 @@ pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) 
         }
     }
 
-    if ctx.snapshot.parts.iter().any(|part| part.block.has_backfills) {
+    if ctx.shared.zone_attribute.is_some() || ctx.snapshot.parts.iter().any(|part| part.block.has_backfills) {
         single.extend(reached_by_history(ctx, profile));
     }
     found
 }
 
-/// Returns the offers that a backfilled cap bars, each with the cap's placement.
+/// Returns the offers that a profile cap bars with the help of the customer's history, each with the cap's placement.
 fn reached_by_history(ctx: &DecisionContext<'_>, profile: &Profile) -> Vec<(Option<PlacementKey>, u32)> {
     let mut offers: Vec<OfferKey> = ctx.history.seen.iter().map(|seen| seen.offer).collect();
     offers.extend(profile.outcomes().iter().map(|outcome| outcome.offer));
     offers.extend(
         profile.interactions.iter().flat_map(|interactions| interactions.reservations.iter()).map(|held| held.offer),
     );
+    offers.extend(profile.offer_facts().propositions().iter().map(|known| known.shown.offer));
     offers.sort_unstable();
     offers.dedup();
     let caps = offers.into_iter().flat_map(|offer| ctx.snapshot.caps(offer));
-    let reached = caps.filter(|cap| cap.backfill.is_some() && used(ctx, cap) >= cap.limit);
-    reached.filter_map(|cap| Some((cap.placement, ctx.snapshot.offer_index(cap.backfill?)?))).collect()
+    let reached = caps.filter(|cap| cap.scope == CapScope::Profile && used(ctx, cap) >= cap.limit);
+    reached.filter_map(|cap| Some((cap.placement, ctx.snapshot.offer_index(cap.offer)?))).collect()
 }
 
-/// Returns the number of uses and reservations that count toward a profile cap but predate the cap.
+/// Returns the number of uses and reservations that count toward a profile cap, but that its counter lacks.
 #[inline]
 pub(crate) fn backfill(ctx: &DecisionContext<'_>, cap: &CapPlan, window: Window) -> u64 {
-    let (Some(offer), Some(count_on), Some(profile)) = (cap.backfill, cap.count_on, ctx.profile) else { return 0 };
-    let backfill =
-        Backfill { cap: cap.cap, offer, placement: cap.placement, count_on, return_on_refund: cap.return_on_refund };
-    backfill.uses(profile, window, ctx.at.now) + backfill.reservations(profile, ctx.at.now)
+    let follows_zone = ctx.shared.zone_attribute.is_some() && matches!(window, Window::Calendar(_));
+    let Some((count_on, profile)) = cap.count_on.zip(ctx.profile).filter(|_| cap.is_backfilled || follows_zone) else {
+        return 0;
+    };
+
+    let CapPlan { offer, placement, return_on_refund, is_backfilled: is_added, .. } = *cap;
+    let backfill = Backfill { cap: cap.cap, offer, placement, count_on, return_on_refund, follows_zone, is_added };
+    let reserved = if is_added { backfill.reservations(profile, ctx.at.now) } else { 0 };
+    backfill.uses_among(ctx.history.of(offer), profile, window, ctx.at.now) + reserved
 }
 
 /// Returns the units of a profile cap that are used or reserved.

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
     use crate::keys::{Micros, OfferKey, OutcomeKey};
     use crate::limits::EXPERIMENT_REVENUE_MAX;
-    use crate::profile::tallies::experiments::{ExperimentId, Opened, PackedOrigin, Participation, Reaction, Slice};
+    use crate::profile::tallies::experiments::{ExperimentId, Opened, Participation, Reaction, Slice};
     use crate::profile::tallies::phases::Phase;
     use crate::time::Timestamp;
 
@@ -152,7 +152,7 @@ mod tests {
         let of = |(outcome, positive, value): &(u16, bool, i64)| Reaction {
             offer: OfferKey(u32::from(*outcome)),
             outcome: OutcomeKey(*outcome),
-            origin: PackedOrigin::UNKNOWN,
+            origin: Default::default(),
             positive: *positive,
             times: 1,
             value: Micros(*value),

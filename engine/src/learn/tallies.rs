@@ -55,7 +55,9 @@ impl Tallies {
     pub fn rounded(mut self) -> Self {
         fn whole<C: Counter>(counter: C, seed: u64) -> C {
             let full = u64::from(FULL_WEIGHT);
-            counter.combine(counter, |sum, _| sum.saturating_add(mix(seed.wrapping_add(GAMMA)) % full) / full)
+            // A total is below 0 while the shard that has counted a withdrawn customer is missing.
+            let at_least_zero = |sum: u64| sum.cast_signed().max(0).cast_unsigned();
+            counter.combine(counter, |sum, _| (at_least_zero(sum) + mix(seed.wrapping_add(GAMMA)) % full) / full)
         }
 
         fn round<K, C: Counter>(entries: &mut Vec<(K, C)>, seed: impl Fn(&K) -> u64) {
@@ -77,7 +79,7 @@ impl Tallies {
     pub fn sum<'a>(shards: impl IntoIterator<Item = &'a Tallies>) -> Self {
         let mut sum = Tallies::default();
         for shard in shards {
-            sum.all = sum.all.combine(shard.all, u64::saturating_add);
+            sum.all = sum.all.combine(shard.all, u64::wrapping_add);
             sum.offers.extend_from_slice(&shard.offers);
             sum.categories.extend_from_slice(&shard.categories);
             sum.strata.extend_from_slice(&shard.strata);
@@ -112,7 +114,7 @@ fn unite<K: Ord + Copy, C: Counter>(entries: &mut Vec<(K, C)>) {
     entries.dedup_by(|later, kept| {
         let is_same = later.0 == kept.0;
         if is_same {
-            kept.1 = kept.1.combine(later.1, u64::saturating_add);
+            kept.1 = kept.1.combine(later.1, u64::wrapping_add);
         }
         is_same
     });
@@ -162,9 +164,10 @@ mod tests {
         let offers = vec![(OfferKey(9), full), (OfferKey(1), full), (OfferKey(9), full)];
         let strange = Tallies { all: full, offers, ..Tallies::default() };
         let sum = Tallies::sum([&strange, &strange]);
-        let expected = |positive| Tally { shown: u64::MAX, positive };
+        let expected = |positive: u64| Tally { shown: positive.wrapping_neg(), positive };
         assert_eq!(sum.offers, [(OfferKey(1), expected(2)), (OfferKey(9), expected(4))]);
         assert_eq!(sum.all, expected(2));
+        assert!(sum.rounded().offers.iter().all(|(_, tally)| tally.shown == 0));
     }
 
     #[test]

@@ -342,7 +342,7 @@ mod tests {
     use crate::learn::{Learned, Tallies};
     use crate::profile::tallies::evidence::Evidence;
     use crate::profile::tallies::phases::Phase;
-    use crate::profile::tallies::strata::Contribution;
+    use crate::profile::tallies::strata::{Change, Contribution};
 
     fn cohorts(treated: (u64, u64), control: (u64, u64)) -> Cohorts {
         let cohort = |(converted, customers)| Cohort::new(customers, converted, 1);
@@ -470,8 +470,9 @@ mod tests {
                 let place = StratumKey { model: named.then_some(ModelKey(7)), offer: OfferKey(offer), stratum };
                 let phase = Phase(5_000 - 1_000 * shard as u16);
                 let (source, day, origin) = Default::default();
-                let origins = converted.then_some(origin).into_iter().collect();
-                (shard, Contribution { place, control, phase, source, day, origins, former: Box::default() })
+                let conversion = Change::Conversion { former: Box::default(), origins: [origin].into() };
+                let change = if converted { conversion } else { Change::Enrollment };
+                (shard, Contribution { place, control, phase, source, day, change })
             },
         );
         prop::collection::vec(one, 0..60)
@@ -482,7 +483,7 @@ mod tests {
         let mut counted = vec![Evidence::default(); shards];
         for (shard, seen) in seen {
             // Whoever comes to the outcome had joined.
-            let joined = Contribution { origins: Box::default(), ..seen.clone() };
+            let joined = Contribution { change: Change::Enrollment, ..seen.clone() };
             for _ in 0..times {
                 counted[shard % shards].try_out(&joined);
                 if seen.is_conversion() {

@@ -71,6 +71,20 @@ pub enum Window {
 }
 
 impl Window {
+    /// Returns the items from the window's start on. `items` must be sorted by the time that `at` returns. O(log items).
+    pub(crate) fn skip_earlier<T>(self, items: &[T], at: impl Fn(&T) -> Timestamp, now: Timestamp) -> &[T] {
+        &items[items.partition_point(|item| at(item) < now && !self.contains(at(item), now))..]
+    }
+
+    /// Returns the window's length in milliseconds; `None` for a lifetime.
+    pub(crate) fn length_ms(self) -> Option<i64> {
+        match self {
+            Window::Lifetime => None,
+            Window::Calendar(span) => Some(span.until.since_ms(span.from)),
+            Window::Rolling { ms } => Some(ms),
+        }
+    }
+
     /// Like [`Window::contains`], for a stored window, whose calendar period may have ended by `now`.
     pub(crate) fn still_counts(self, at: Timestamp, now: Timestamp) -> bool {
         self.contains(at, now) && self.contains(now, now)

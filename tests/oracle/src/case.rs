@@ -189,7 +189,7 @@ impl<'a> Case<'a> {
             }
             Namespace::Metric => {
                 let candidate = (offer.key, self.category_of(&offer.body));
-                metric_value(self.catalog, self.profile, self.request, self.at.now, &name.path, Some(candidate))
+                metric_value(self.catalog, self.profile, self.request, &self.at, &name.path, Some(candidate))
             }
         }
     }
@@ -269,7 +269,7 @@ impl<'a> Case<'a> {
     /// Returns the value of `name` without an offer.
     pub(super) fn value_for_everybody(&self, name: &Name) -> Value {
         match name.namespace {
-            Namespace::Metric => metric_value(self.catalog, self.profile, self.request, self.at.now, &name.path, None),
+            Namespace::Metric => metric_value(self.catalog, self.profile, self.request, &self.at, &name.path, None),
             Namespace::Bare
             | Namespace::Offer
             | Namespace::Customer

@@ -104,18 +104,12 @@ impl Case<'_> {
         Some(accounts.into_iter().map(|account| CapTake { cap: cap.cap, account, count_on, expires_at }).collect())
     }
 
-    /// Uses and reservations from before the cap was added.
+    /// The uses and reservations that the cap's counter lacks.
     fn backfill(&self, cap: &CapDefinition, offer: OfferKey) -> u64 {
-        let Some(count_on) = counted_event(self.catalog, cap).filter(|_| cap.is_backfilled) else { return 0 };
-        let backfill = Backfill {
-            cap: cap.cap,
-            offer,
-            placement: cap.placement,
-            count_on,
-            return_on_refund: cap.return_on_refund,
-        };
+        let Some(backfill) = Backfill::of(self.catalog, offer, cap) else { return 0 };
         let window = cap_window(cap.per, cap.window, &self.at.frame);
-        backfill.uses(self.profile, window, self.now()) + backfill.reservations(self.profile, self.now())
+        let reserved = if cap.is_backfilled { backfill.reservations(self.profile, self.now()) } else { 0 };
+        backfill.uses(self.profile, window, self.now()) + reserved
     }
 
     /// The next account of a global cap, if a reservation would be open when its period begins.

@@ -7,7 +7,7 @@ use proffer_engine::model::Status;
 use proffer_engine::model::metric::Dimension;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::state::metrics::{Kept, Tally, aggregate};
-use proffer_engine::time::Timestamp;
+use proffer_engine::profile::state::view::Instant;
 use proffer_engine::value::Value;
 
 /// The value of `metric.path` for a candidate, or where none is at hand.
@@ -15,7 +15,7 @@ pub(super) fn metric_value(
     catalog: &TenantCatalog,
     profile: &Profile,
     request: &Request,
-    now: Timestamp,
+    at: &Instant,
     path: &str,
     candidate: Option<(OfferKey, Option<CategoryKey>)>,
 ) -> Value {
@@ -41,11 +41,9 @@ pub(super) fn metric_value(
     for series in series {
         let counted: Vec<Tally> = match &series.kept {
             Kept::Ever(tally) => vec![*tally],
-            Kept::Period(span, tally) if now < span.until => vec![*tally],
-            Kept::Period(..) => Vec::new(),
-            Kept::Rolling(stored_ms, all) => {
-                let ms = metric.body.rolling_ms().unwrap_or(*stored_ms);
-                all.iter().filter(|(at, _)| now.since_ms(*at) < ms).map(|(_, number)| Tally::of(number)).collect()
+            Kept::Recent(recent) => {
+                let window = metric.body.window_in(&at.frame);
+                recent.tallies().filter(|(time, _)| window.contains(*time, at.now)).map(|(_, tally)| tally).collect()
             }
         };
         for one in counted {

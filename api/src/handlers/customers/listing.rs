@@ -8,18 +8,17 @@ use proffer_cluster::requests::{Found, Listing, ProfileView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
-use proffer_engine::keys::{CategoryKey, CustomerId, Micros, OfferKey};
-use proffer_engine::profile::command::summary::{CapOwners, summaries};
+use proffer_engine::keys::{CategoryKey, CustomerId, Micros};
+use proffer_engine::profile::command::summary::{CapOwners, Reconciliation, RecordId};
 use proffer_engine::profile::ledger::event_log::EventBody;
-use proffer_engine::profile::ledger::facts::{Fact, Message, RefundId};
+use proffer_engine::profile::ledger::facts::{Fact, RefundId};
 use proffer_engine::profile::ledger::readings::ExportPosition;
-use proffer_engine::profile::state::view::Instant;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::handlers::customers::export::frame_of;
+use crate::handlers::customers::export::instant_of;
 use crate::handlers::customers::profiles::{Rows, Values, rows};
 use crate::limits::{LISTED_BYTES_MAX, PROFILES_READ_AT_ONCE};
 use crate::problem::Problem;
@@ -67,6 +66,12 @@ struct EmptyHistory<'a> {
     timestamp: String,
     /// Always true.
     empty: bool,
+    /// True if an earlier export may have had records of the id. Otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    had_history: bool,
+    /// Present if the id is an alias of this customer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    merged_into: Option<&'a str>,
     exported_by: &'a str,
     exported_at: String,
     export_position: String,
@@ -89,7 +94,7 @@ struct ListedRecord<'a> {
     exported_at: &'a str,
     /// The place of the record among those of its profile, by which an import tells a filtered file from a complete one.
     export_position: String,
-    /// Present if the offer is deleted, or has moved to another category since.
+    /// The offer's category at the time of the record.
     #[serde(skip_serializing_if = "Option::is_none")]
     category_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -116,6 +121,12 @@ struct ListedRecord<'a> {
     /// True if a holdout kept the outcome's offer from the customer. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     withheld: bool,
+    /// The keys of the offer's profile caps that have not counted the record.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    exempt_caps: Vec<&'a str>,
+    /// The metrics that select the record, but have not counted it in this form.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    exempt_metrics: Vec<&'a str>,
     /// In place of a record: a total that the records do not explain, because some have aged or have lost their offer.
     #[serde(skip_serializing_if = "Option::is_none")]
     summary: Option<ListedSummary<'a>>,
@@ -140,74 +151,84 @@ pub(crate) fn exporter_id(ctx: &RequestContext) -> String {
 }
 
 /// Returns the impressions, outcomes, events, orders and refunds of a profile.
-fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &'a str) -> Vec<ListedRecord<'a>> {
+fn records<'a>(catalog: &'a TenantCatalog, profile: &ProfileView) -> Vec<(RecordId, ListedRecord<'a>)> {
     let record = |at, outcome, offer, category| {
         let outcome = Some(catalog.outcomes().word(outcome)?);
         let offer_id = catalog.offers().id_of(offer);
-        let category_id = former_category(catalog, offer, category);
-        Some(ListedRecord {
-            timestamp: iso(at),
-            outcome,
-            offer_id,
-            category_id,
-            exported_by,
-            ..ListedRecord::default()
-        })
+        let category_id = category_id(catalog, category);
+        Some(ListedRecord { timestamp: iso(at), outcome, offer_id, category_id, ..ListedRecord::default() })
     };
 
-    let impressions = profile.impressions().filter_map(|(seen, value)| {
+    let impressions = profile.impressions().enumerate().filter_map(|(index, (seen, value))| {
         let record = record(seen.at(), IMPRESSION, seen.offer, seen.category())?;
         let creative =
             catalog.creatives().get(seen.creative).filter(|row| Some(&*row.body.offer_id.0) == record.offer_id);
         let channel = catalog.channels().id_of(seen.channel);
         let placement_id = catalog.placements().id_of(seen.placement());
         let value = value.map(money);
-        Some(ListedRecord { creative_id: creative.map(|row| &*row.id), channel, placement_id, value, ..record })
+        let creative_id = creative.map(|row| &*row.id);
+        Some((RecordId::Impression(index), ListedRecord { creative_id, channel, placement_id, value, ..record }))
     });
 
     let outcomes = profile.interactions.iter().flat_map(|history| &history.outcomes);
-    let outcomes = outcomes.filter(|of| of.is_exported()).filter_map(|of| {
+    let outcomes = outcomes.enumerate().filter(|(_, of)| of.is_exported()).filter_map(|(index, of)| {
         let record = record(of.at, of.outcome, of.offer, of.category).filter(|record| record.offer_id.is_some())?;
         let channel = catalog.channels().id_of(of.channel);
         let placement_id = catalog.placements().id_of(of.placement);
         let value = of.value.map(|amount| money(amount.value));
-        Some(ListedRecord { channel, placement_id, value, withheld: of.withheld, ..record })
+        Some((RecordId::Outcome(index), ListedRecord { channel, placement_id, value, withheld: of.withheld, ..record }))
     });
 
     let mut of_orders = Vec::new();
     for order in profile.interactions.iter().flat_map(|history| history.orders.iter()) {
-        // As an event, the refund of a deleted offer's code would cancel the whole order.
+        // Without its offer, the refund of a code would cancel the whole order.
         let has_offer = |fact: &Fact| fact.message.offer.is_some_and(|offer| catalog.offers().get(offer).is_some());
-        let facts = order.for_export().into_iter().filter(|fact| !order.is_redemption() || has_offer(fact));
-        for (number, fact) in facts.enumerate() {
-            let line = ListedRecord { exported_by, ..line_of(catalog, fact, number) };
-            of_orders.push(match order.id.is_empty() {
+        let facts =
+            order.for_export().into_iter().enumerate().filter(|(_, fact)| !order.is_redemption() || has_offer(fact));
+        for (number, fact) in facts {
+            let line = line_of(catalog, fact, number);
+            let line = match order.id.is_empty() {
                 true => ListedRecord { id: Some(format!("{:016x}", order.hash)), ..line },
                 false => ListedRecord { order_id: Some(order.id.clone()), ..line },
-            });
+            };
+            of_orders.push((RecordId::Order(order.hash, number), line));
         }
     }
 
     let events = profile.interactions.iter().flat_map(|history| history.events.iter());
-    let events = events.map(|event| ListedRecord { exported_by, ..line_of_event(catalog, event.at, event.body) });
+    let events =
+        events.enumerate().map(|(index, event)| (RecordId::Event(index), line_of_event(catalog, event.at, event.body)));
 
     of_orders.into_iter().chain(events).chain(impressions).chain(outcomes).collect()
 }
 
-/// Returns the lines for the counts that the profile's records do not explain.
-fn summary_lines<'a>(
-    found: &'a Found,
+/// Returns the lines from which an import gets the profile's records and counts.
+fn history<'a>(
+    catalog: &'a TenantCatalog,
     profile: &ProfileView,
     export: &'a Export,
     now: Timestamp,
 ) -> Vec<ListedRecord<'a>> {
-    let catalog = &found.view.catalog;
-    let at = Instant { now, frame: frame_of(catalog, profile, now) };
-    let line = |(at, summary)| {
-        let summary = Some(ListedSummary::of(catalog, summary)?);
-        Some(ListedRecord { timestamp: iso(at), exported_by: &export.by, summary, ..ListedRecord::default() })
+    let at = instant_of(catalog, profile, now);
+    let Reconciliation { summaries, exemptions } =
+        Reconciliation::of((catalog, &export.cap_owners), &profile.history(), &at);
+
+    let exempt = |(id, mut line): (RecordId, ListedRecord<'a>)| {
+        let Some(from) = exemptions.get(&id) else { return line };
+        for &(offer, key) in from.caps.iter().filter(|(offer, _)| catalog.offers().id_of(*offer) == line.offer_id) {
+            line.exempt_caps.extend(catalog.caps(offer).iter().filter(|cap| cap.cap == key).map(|cap| &*cap.key));
+        }
+        let metrics = from.metrics.iter().filter_map(|key| catalog.metrics().get(*key));
+        line.exempt_metrics.extend(metrics.map(|row| &*row.body.name));
+        line
     };
-    summaries((catalog, &export.cap_owners), &profile.history(), &at).into_iter().filter_map(line).collect()
+    let summarize = |(at, summary)| {
+        let summary = Some(ListedSummary::of(catalog, summary)?);
+        Some(ListedRecord { timestamp: iso(at), summary, ..ListedRecord::default() })
+    };
+
+    let lines = records(catalog, profile).into_iter().map(exempt).chain(summaries.into_iter().filter_map(summarize));
+    lines.map(|line| ListedRecord { exported_by: &export.by, exported_at: &export.at, ..line }).collect()
 }
 
 /// Numbers the records of a profile, kind by kind. The profile has all of its records from the time `since` on.
@@ -228,9 +249,8 @@ fn set_positions(history: &mut [ListedRecord<'_>], since: Timestamp) {
     }
 }
 
-/// Returns the id of a record's category, unless its offer still has that category.
-fn former_category(catalog: &TenantCatalog, offer: OfferKey, category: Option<CategoryKey>) -> Option<&str> {
-    catalog.categories().id_of(category.filter(|own| catalog.category_of(offer) != Some(*own))?)
+fn category_id(catalog: &TenantCatalog, category: Option<CategoryKey>) -> Option<&str> {
+    catalog.categories().id_of(category?)
 }
 
 fn money(micros: Micros) -> Number {
@@ -238,12 +258,13 @@ fn money(micros: Micros) -> Number {
 }
 
 fn line_of_event(catalog: &TenantCatalog, at: Timestamp, event: EventBody) -> ListedRecord<'_> {
-    let EventBody { name, offer, channel, amount, properties } = event;
+    let EventBody { name, offer, category, channel, amount, properties } = event;
     let currency = amount.and_then(|amount| amount.currency);
     ListedRecord {
         timestamp: iso(at),
         event_type: Some(name),
         offer_id: offer.and_then(|offer| catalog.offers().id_of(offer)),
+        category_id: category_id(catalog, category),
         channel: channel.and_then(|channel| catalog.channels().id_of(channel)),
         value: amount.map(|amount| money(amount.original)),
         currency: currency.map(|currency| currency.to_string()),
@@ -253,14 +274,13 @@ fn line_of_event(catalog: &TenantCatalog, at: Timestamp, event: EventBody) -> Li
     }
 }
 
-/// Returns the line for the fact with this `number` in its order. An outcome whose offer or type is gone becomes an event.
+/// Returns the line for the fact with this `number` in its order. An outcome whose type is gone becomes an event.
 fn line_of(catalog: &TenantCatalog, fact: Fact, number: usize) -> ListedRecord<'_> {
-    let Fact { at, message: Message { name, offer, channel, amount, properties, refund, .. }, claim, .. } = fact;
-    let channel = claim.map(|claim| claim.shown.channel).or(channel);
-    let line = line_of_event(catalog, at, EventBody { name, offer, channel, amount, properties });
-    let outcome = line.offer_id.and(claim).and_then(|claim| catalog.outcomes().word(claim.outcome));
+    let line = line_of_event(catalog, fact.at, fact.event());
+    let claim = fact.claim;
+    let outcome = claim.and_then(|claim| catalog.outcomes().word(claim.outcome));
 
-    let (refund_id, id) = match refund {
+    let (refund_id, id) = match fact.message.refund {
         Some(RefundId::Given(id)) => (Some(id), None),
         Some(RefundId::Key(key)) => (None, Some(key)),
         None => (None, Some(number.to_string())),
@@ -269,7 +289,7 @@ fn line_of(catalog: &TenantCatalog, fact: Fact, number: usize) -> ListedRecord<'
     ListedRecord {
         outcome,
         event_type: line.event_type.filter(|_| outcome.is_none()),
-        category_id: claim.and_then(|claim| former_category(catalog, claim.shown.offer, claim.shown.category)),
+
         placement_id: claim.and_then(|claim| catalog.placements().id_of(claim.shown.placement)),
         refund_id,
         id,
@@ -291,6 +311,8 @@ impl Export {
             customer_id: &customer.0,
             timestamp: at.clone(),
             empty: true,
+            had_history: true,
+            merged_into: None,
             exported_by: &self.by,
             exported_at: at,
             export_position: write_position(&ExportPosition { line: 0, kind: 0..1, total: 1, since }),
@@ -307,16 +329,20 @@ impl<'a> ListedProfile<'a> {
         let mut records = Vec::new();
         let mut empty_histories = Vec::new();
         if let Some(export) = export {
-            records = history(&found.view.catalog, profile, &export.by);
-            records.extend(summary_lines(found, profile, export, now));
-            records.iter_mut().for_each(|record| record.exported_at = &export.at);
+            records = history(&found.view.catalog, profile, export, now);
             set_positions(&mut records, since);
 
             // A merged id's line has the time of the merge, so it spares the records that the id has got since.
             let merged = profile.interactions.iter().flat_map(|history| history.merges.joined());
-            let merged = merged.map(|arrival| (&arrival.from, iso(arrival.at)));
-            let own = records.is_empty().then(|| (&found.customer, export.at.clone()));
-            empty_histories.extend(own.into_iter().chain(merged).map(|(id, at)| export.empty_history(id, at, since)));
+            let merged = merged.map(|arrival| EmptyHistory {
+                merged_into: arrival.is_alias.then_some(&found.customer.0),
+                ..export.empty_history(&arrival.from, iso(arrival.at), since)
+            });
+            let own = records.is_empty().then(|| EmptyHistory {
+                had_history: profile.interactions.is_some(),
+                ..export.empty_history(&found.customer, export.at.clone(), since)
+            });
+            empty_histories.extend(own.into_iter().chain(merged));
         }
 
         Some(ListedProfile {

@@ -15,7 +15,7 @@ use proffer_engine::profile::command::measuring::values;
 use proffer_engine::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
 use proffer_engine::profile::command::{Idempotency, PutProfile as ProfileWrite};
 use proffer_engine::profile::state::metrics;
-use proffer_engine::time::Timestamp;
+use proffer_engine::profile::state::view;
 use proffer_engine::value::{Members, Value};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::collections::BTreeMap;
@@ -23,6 +23,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::handlers::customers::export::instant_of;
 use crate::limits::{CUSTOMER_ID_BYTES_MAX, LOST_RETRY_AFTER_MS};
 use crate::problem::{Problem, without_remedy};
 use crate::response::{json_ok, no_content};
@@ -296,7 +297,7 @@ pub(super) struct Profile<'a> {
 pub(super) struct Metrics<'a> {
     pub(super) catalog: &'a TenantCatalog,
     pub(super) counted: Option<&'a metrics::Metrics>,
-    pub(super) now: Timestamp,
+    pub(super) at: view::Instant,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -323,7 +324,7 @@ impl Serialize for Metrics<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         let catalog = self.catalog;
-        for (metric, groups) in values(catalog, self.counted, self.now) {
+        for (metric, groups) in values(catalog, self.counted, &self.at) {
             if metric.group_by.is_empty() {
                 let whole = groups.first().map(|(_, value)| Json(value));
                 map.serialize_entry(&metric.name, &whole)?;
@@ -402,7 +403,7 @@ fn describe(ctx: &RequestContext, Found { customer, profile, view }: Found) -> R
         metrics: Metrics {
             catalog,
             counted: profile.interactions.as_ref().map(|interactions| &interactions.metrics),
-            now: ctx.now(),
+            at: instant_of(catalog, profile, ctx.now()),
         },
     };
     json_ok(&described)

@@ -8,7 +8,7 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::measuring::{EventRequest, NUMBER_MAX};
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::orders::{MissingOrder, Reported, refuse_null_refund};
+use crate::handlers::decisions::orders::{Reported, WAITING_REFUND, is_waiting_refund, refuse_null_refund};
 use crate::handlers::decisions::respond::{open, timestamp};
 use crate::handlers::warnings;
 use crate::problem::Problem;
@@ -31,9 +31,6 @@ pub(super) struct EventAnswer {
     /// True if a refund has changed nothing yet, because the customer has no order with its `orderId`. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     waiting_for_order: bool,
-    /// True if a refund has changed nothing, because its order was erased with the customer. Otherwise absent.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    ignored: bool,
     /// Warnings about likely mistakes, such as an event type that no metric counts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
@@ -63,13 +60,11 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
         );
     }
 
-    let missing = MissingOrder::of_refund(&ctx, &request.customer, request.order.as_ref()).await?;
-    warnings.extend(missing.map(|missing| missing.warning().to_owned()));
-    let waiting_for_order = missing == Some(MissingOrder::Unknown);
-    let ignored = missing == Some(MissingOrder::Erased);
+    let waiting_for_order = is_waiting_refund(&ctx, &request.customer, request.order.as_ref()).await?;
+    warnings.extend(waiting_for_order.then(|| WAITING_REFUND.to_owned()));
 
     let Responded { duplicate, repeat, exceeds_order, .. } = ctx.handle().event(request, call).await?;
-    Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, waiting_for_order, ignored, warnings }))
+    Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, waiting_for_order, warnings }))
 }
 
 /// Resolves the names in an event, and checks its order. `key` is the default id of a refund.

@@ -15,57 +15,32 @@ use crate::limits::{CONVERSION_VALUE_MAX, NAME_BYTES_MAX};
 use crate::problem::Problem;
 use crate::wire::field::{Name, fits};
 
-/// The reason why a refund finds no order.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MissingOrder {
-    /// Nobody has reported the order, so the refund waits for it.
-    Unknown,
-    /// The order was erased with its customer, so the refund is ignored.
-    Erased,
+/// The warning for the sender of a refund that waits for its order.
+pub(crate) const WAITING_REFUND: &str = "the refund is stored, but is waiting for its order and has changed nothing, \
+    because this customer has no such order; check the ids, but do not report an expired order again, which counts it twice";
+
+/// Returns true if nobody has reported the customer's order with this id, so that its refund waits.
+pub(crate) async fn is_unknown_order(ctx: &RequestContext, customer: &CustomerId, id: &str) -> Result<bool, Problem> {
+    let profile = Box::pin(ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline)).await?.profile;
+    let history = profile.and_then(|profile| profile.interactions).unwrap_or_default();
+    let hash = Order::hash_of(id, None);
+    if history.is_erased_order(hash) || history.merges.moved_order(id).is_some() {
+        return Ok(false);
+    }
+
+    let order = history.orders.get(hash);
+    Ok(order.is_none_or(|order| order.until <= ctx.now() || order.reports().next().is_none()))
 }
 
-impl MissingOrder {
-    /// Returns the reason why the customer has no order with this id; `None` if the customer has it.
-    pub(crate) async fn find(ctx: &RequestContext, customer: &CustomerId, id: &str) -> Result<Option<Self>, Problem> {
-        let profile = Box::pin(ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline)).await?.profile;
-        let history = profile.and_then(|profile| profile.interactions).unwrap_or_default();
-        let hash = Order::hash_of(id, None);
-        if history.is_erased_order(hash) {
-            return Ok(Some(MissingOrder::Erased));
-        }
-
-        if history.merges.moved_order(id).is_some() {
-            return Ok(None);
-        }
-
-        let order = history.orders.get(hash);
-        let is_unknown = order.is_none_or(|order| order.until <= ctx.now() || order.reports().next().is_none());
-        Ok(is_unknown.then_some(MissingOrder::Unknown))
-    }
-
-    /// Like [`MissingOrder::find`], but returns `None` unless `order` is a refund.
-    pub(super) async fn of_refund(
-        ctx: &RequestContext,
-        customer: &CustomerId,
-        order: Option<&OrderReport>,
-    ) -> Result<Option<Self>, Problem> {
-        match order {
-            Some(order) if order.refund.is_some() => MissingOrder::find(ctx, customer, &order.id).await,
-            _ => Ok(None),
-        }
-    }
-
-    /// Returns the warning for the sender of the refund.
-    pub(crate) fn warning(self) -> &'static str {
-        match self {
-            MissingOrder::Unknown => {
-                "the refund is stored, but is waiting for its order and has changed nothing, because this customer \
-                 has no such order; check the ids, but do not report an expired order again, which counts it twice"
-            }
-            MissingOrder::Erased => {
-                "the refund is ignored, because its order was erased with the customer; do not send it again"
-            }
-        }
+/// Returns true if `order` is a refund that will wait for its order.
+pub(super) async fn is_waiting_refund(
+    ctx: &RequestContext,
+    customer: &CustomerId,
+    order: Option<&OrderReport>,
+) -> Result<bool, Problem> {
+    match order {
+        Some(order) if order.refund.is_some() => is_unknown_order(ctx, customer, &order.id).await,
+        _ => Ok(false),
     }
 }
 

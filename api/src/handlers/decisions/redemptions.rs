@@ -192,6 +192,9 @@ fn describe(rejection: Rejection) -> (&'static str, &'static str) {
         Rejection::UnknownOrder => {
             ("invalid", "This code was not redeemed for this order. Check the code, the order and the customer.")
         }
+        Rejection::ErasedOrder => {
+            ("invalid", "This order was erased with its customer, so its code can no longer be refunded.")
+        }
         Rejection::Unavailable => (
             "expired",
             "This promotion is not available now. Check the end date in its conditions. If that date has \

@@ -16,7 +16,7 @@ use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::orders::{MissingOrder, Reported, refuse_null_refund};
+use crate::handlers::decisions::orders::{Reported, is_waiting_refund, refuse_null_refund};
 use crate::limits::{CONVERSION_VALUE_MAX, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
 use crate::response::json_ok;
@@ -39,9 +39,6 @@ pub(super) struct RespondAnswer {
     /// True if a refund has changed nothing yet, because the customer has no order with its `orderId`. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     waiting_for_order: bool,
-    /// True if a refund has changed nothing, because its order was erased with the customer. Otherwise absent.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    ignored: bool,
 }
 
 /// `POST /api/v1/respond`: records an outcome of an offer, such as an impression or a click.
@@ -55,7 +52,7 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
 
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("respond", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
-    let missing = MissingOrder::of_refund(&ctx, &request.customer, request.order.as_ref()).await?;
+    let waiting_for_order = is_waiting_refund(&ctx, &request.customer, request.order.as_ref()).await?;
     let responded = ctx.handle().respond(request, call).await?;
 
     let answer = RespondAnswer {
@@ -65,8 +62,7 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
         repeat: responded.repeat,
         over_cap: responded.over_cap,
         exceeds_order: responded.exceeds_order,
-        waiting_for_order: missing == Some(MissingOrder::Unknown),
-        ignored: missing == Some(MissingOrder::Erased),
+        waiting_for_order,
     };
     Ok(json_ok(&answer))
 }

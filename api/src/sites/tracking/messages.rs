@@ -119,8 +119,8 @@ impl Sender<'_> {
         let order = message.json.at("properties").at("order_id").as_id().unwrap_or_else(|| Arc::clone(&message.id));
 
         let problem = if ShopEvent::of(message.name())?.is_refund() {
-            let missing = orders::MissingOrder::find(self.ctx, &person.customer, &order).await.ok()??;
-            Problem::invalid("/orderId", missing.warning())
+            let is_waiting = orders::is_unknown_order(self.ctx, &person.customer, &order).await.ok()?;
+            is_waiting.then(|| Problem::invalid("/orderId", orders::WAITING_REFUND))?
         } else {
             self.unproven_mention(message, &person, &order).await?
         };

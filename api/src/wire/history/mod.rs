@@ -47,6 +47,10 @@ record! {
         pub converted_value: Option<f64> => "convertedValue" = None,
         /// True if a holdout kept the outcome's offer from the customer. Caps then do not count the outcome.
         pub withheld: bool => "withheld" = false,
+        /// Set by an export of profiles: the keys of the offer's profile caps that must not count the record.
+        pub exempt_caps: Vec<Name> => "exemptCaps" = Vec::new(),
+        /// Set by an export of profiles: the names of the behavioral metrics that must not count the record.
+        pub exempt_metrics: Vec<Name> => "exemptMetrics" = Vec::new(),
         /// In place of `outcome` or `type`: the total of records that the file does not list one by one.
         pub summary: Option<PastSummary> => "summary" = None,
         /// Numbers equal lines that have no `id`, from 1. Otherwise they count once.
@@ -59,6 +63,10 @@ record! {
         pub export_position: Option<Name> => "exportPosition" = None,
         /// Set by an export of profiles, on a line without a record: the customer has no history there.
         pub empty: bool => "empty" = false,
+        /// Set by an export of profiles, with `empty`: an earlier export may have had records of the id.
+        pub had_history: bool => "hadHistory" = false,
+        /// Set by an export of profiles, with `empty`: the id is an alias of this customer. The import merges the two.
+        pub merged_into: Option<Customer> => "mergedInto" = None,
         /// True to remove the record that this line has imported before.
         pub deleted: bool => "deleted" = false,
     }

@@ -183,7 +183,7 @@ fn of_cap(catalog: &TenantCatalog, summary: &PastSummary, key: &Name, faults: &m
 fn of_metric(catalog: &TenantCatalog, summary: &PastSummary, name: &Name, faults: &mut Faults) -> Option<Summary> {
     let key = find(catalog.metrics(), "metric", "metric", name, faults)?;
     let metric = &catalog.metrics().get(key)?.body;
-    check_single(summary, metric.kept_ms().is_some(), faults);
+    check_single(summary, metric.rolling_ms().is_some(), faults);
 
     let (required, optional) = fields_of(metric, summary.count);
     check_fields(summary, (&required, optional), &format!("the metric {:?}", metric.name), faults);

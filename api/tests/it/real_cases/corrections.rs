@@ -549,3 +549,103 @@ async fn receipts_of_a_move_cost_no_decision_of_a_page() {
         assert_eq!(new.get("profiles/ann/export").await["exposures"].as_array().unwrap().len(), 72);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_of_two_merged_ids_removes_only_its_own_copy_of_an_equal_line() {
+    for ids in [["ann", "lead"], ["lead", "ann"]] {
+        let shop = shop().await;
+        let lines = ids.map(|id| line(json!({"customerId": id, "type": "buy"})));
+        shop.import(json!({"history": lines})).await;
+        shop.post("profiles/between/merge", json!({"from": "lead"})).await;
+        shop.post("profiles/ann/merge", json!({"from": "between"})).await;
+
+        let steps = [(deleted(&lines[0]), 1), (lines[0].clone(), 2), (deleted(&lines[1]), 1), (deleted(&lines[0]), 0)];
+        for (line, expected) in steps {
+            assert!(changes(&shop, &line).await, "{line}");
+            assert!(!changes(&shop, &line).await, "{line}");
+            assert_eq!(state(&shop).await[0]["times"], expected, "{line}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trial_export_after_the_final_one_revives_no_record() {
+    let old = shop().await;
+    let new = shop().await;
+    let removed = line(json!({"type": "buy"}));
+    old.import(json!({"history": [removed, line(json!({"customerId": "lead", "type": "buy", "id": "1"}))]})).await;
+    let trial = export_all_at("2026-06-01T13:00:00Z", [&old, &new]).await;
+
+    old.travel_to("2026-06-01T13:30:00Z");
+    old.post("profiles/cem/merge", json!({"from": "lead"})).await;
+    changes(&old, &deleted(&removed)).await;
+    changes(&old, &deleted(&line(json!({"customerId": "lead", "type": "buy", "id": "1"})))).await;
+
+    for lines in [export_all_at("2026-06-01T14:00:00Z", [&old, &new]).await, trial] {
+        new.import(json!({"history": lines})).await;
+    }
+    assert_eq!(state(&new).await, state(&old).await);
+    assert_eq!(new.get("profiles/lead").await["metrics"]["times"], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alias_still_leads_to_its_customer_after_a_move() {
+    let old = shop().await;
+    let new = shop().await;
+    changes(&old, &line(json!({"customerId": "lead", "outcome": "click"}))).await;
+    for from in ["lead", "visitor:web:v"] {
+        old.post("profiles/ann/merge", json!({"from": from})).await;
+    }
+
+    let lines = export_all_at("2026-06-01T13:00:00Z", [&old, &new]).await;
+    for _ in 0..2 {
+        new.import(json!({"history": lines})).await;
+        assert_eq!(names(&new.simulate("lead").await), NOTHING);
+        assert_eq!(state(&new).await, state(&old).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_follows_a_chain_of_aliases_and_restores_none_that_has_ended() {
+    let old = shop().await;
+    let new = shop().await;
+    let mut lines = Vec::new();
+    for (from, into, time) in [("first", "second", "2026-06-01T13:00:00Z"), ("second", "ann", "2026-06-01T14:00:00Z")] {
+        old.post(&format!("profiles/{into}/merge"), json!({"from": from})).await;
+        lines = export_all_at(time, [&old, &new]).await;
+        new.import(json!({"history": lines})).await;
+    }
+    assert_eq!(new.get("profiles/first").await["customerId"], "ann");
+
+    new.travel_to("2026-06-01T15:00:00Z");
+    new.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+    new.put("profiles/second", json!({"attributes": {"isNew": true}})).await;
+    new.import(json!({"history": lines})).await;
+    assert_eq!(new.get("profiles/second").await["customerId"], "second");
+    assert_eq!(new.node.call("GET", "/api/v1/profiles/ann", "").await.status, 404);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_servers_report_replaces_the_details_of_an_imported_order() {
+    let old = shop().await;
+    let new = shop().await;
+    let is_acme = json!({"conditions": [{"field": "properties.brand", "operator": "eq", "value": "acme"}]});
+    let metrics = json!([
+        {"name": "byBrand", "events": ["buy"], "groupBy": ["properties.brand"]},
+        {"name": "ofAcme", "events": ["buy"], "filters": is_acme},
+    ]);
+    for shop in [&old, &new] {
+        shop.import(json!({"behavioral-metrics": metrics})).await;
+    }
+
+    changes(&old, &line(json!({"type": "buy", "orderId": "1", "properties": {"brand": "acme"}}))).await;
+    let report =
+        json!({"customerId": "ann", "type": "buy", "orderId": "1", "value": 80, "properties": {"brand": "bolt"}});
+    old.report("events", report).await;
+    new.import(json!({"history": export(&old).await})).await;
+
+    for shop in [&old, &new] {
+        let metrics = state(shop).await[0].take();
+        assert_eq!((metrics["byBrand"].as_array().unwrap().len(), &metrics["ofAcme"]), (1, &json!(0)), "{metrics}");
+    }
+}

@@ -224,3 +224,39 @@ async fn lines_of_ndjson_are_counted_by_what_they_add_and_a_dry_run_adds_nothing
         assert_eq!(shop.is_offered_to("ann").await, is_offered);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_counts_the_day_of_the_customers_time_zone() {
+    for merged_at in ["2026-06-01T23:30:00Z", "2026-06-02T00:30:00Z"] {
+        let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1, "per": "day"})).await;
+        shop.put("settings", json!({"customerTimeZoneAttribute": "zone"})).await;
+        shop.put("profiles/ann", json!({"attributes": {"zone": "America/Los_Angeles"}})).await;
+        shop.post("behavioral-metrics", json!({"name": "today", "events": ["visit"], "per": "day"})).await;
+
+        // The lead has no zone, so its day ends at midnight in UTC. Ann's ends seven hours later.
+        shop.travel_to("2026-06-01T23:00:00Z");
+        shop.show(&shop.recommend("lead").await).await;
+        shop.report("events", json!({"customerId": "lead", "type": "visit"})).await;
+        shop.travel_to(merged_at);
+        shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+
+        shop.travel_to("2026-06-02T06:00:00Z");
+        assert_eq!(names(&shop.simulate("ann").await), NOTHING, "{merged_at}");
+        assert_eq!(shop.get("profiles/ann").await["metrics"]["today"], 1, "{merged_at}");
+
+        shop.travel_to("2026-06-02T07:00:00Z");
+        assert_eq!(names(&shop.simulate("ann").await), ["A"]);
+        assert_eq!(shop.get("profiles/ann").await["metrics"]["today"], 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_totals_fill_no_daily_cap_of_a_customer_with_a_time_zone() {
+    let shop = Shop::with_cap(json!({"scope": "profile", "limit": 3, "per": "day"})).await;
+    shop.put("settings", json!({"customerTimeZoneAttribute": "zone"})).await;
+    let old = json!({"customerId": "ann", "timestamp": "2024-01-01", "summary": {"offerId": "A", "count": 50}});
+    let recent = json!({"customerId": "ann", "timestamp": "2026-06-01T09:00:00Z", "summary": {"count": 1}});
+
+    shop.import(json!({"history": [old, recent]})).await;
+    assert_eq!(names(&shop.simulate("ann").await), ["A"]);
+}

@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::orders::export;
-use super::refunds::with;
+use super::refunds::{event, outcome, with};
 use super::{NOTHING, Shop, names};
 
 const DAY: Duration = Duration::from_secs(86_400);
+const CATEGORIES: [&str; 2] = ["old", "new"];
 
 /// Opens a shop whose history is shorter than the windows of its caps and metrics.
 async fn shop() -> Shop {
@@ -22,6 +23,7 @@ async fn shop() -> Shop {
         }
     }
     let offers = ["b", "c"].map(|id| json!({"id": id, "name": id, "status": "active", "caps": caps}));
+    let categories = CATEGORIES.map(|id| json!({"id": id, "name": id}));
 
     let metric = |name: &str, more: Value| {
         let selected = json!({"name": name, "outcomes": ["impression", "click", "conversion"], "events": ["buy"]});
@@ -34,10 +36,11 @@ async fn shop() -> Shop {
         metric("mean", json!({"aggregation": "avg", "per": "month"})),
         metric("recent", json!({"aggregation": "sum", "per": {"hours": 720}})),
         metric("byOffer", json!({"aggregation": "max", "groupBy": ["offer"]})),
+        metric("byCategory", json!({"aggregation": "sum", "groupBy": ["category"]})),
         metric("bySku", json!({"outcomes": [], "groupBy": ["properties.sku"]})),
     ];
 
-    shop.import(json!({"offers": offers, "behavioral-metrics": metrics})).await;
+    shop.import(json!({"categories": categories, "offers": offers, "behavioral-metrics": metrics})).await;
     shop.put("profiles/ann", json!({"segments": []})).await;
     shop
 }
@@ -60,7 +63,7 @@ async fn act(shop: &Shop, choices: &mut Choices<'_>) {
     let order = choices.below(1_000_000).to_string();
     let outcome = json!({"customerId": "ann", "offerId": offer});
 
-    let (path, body) = match choices.below(6) {
+    let (path, body) = match choices.below(8) {
         0 => {
             let answer = shop.post("recommend", json!({"customerId": "ann", "channel": "web", "limit": 3})).await;
             (
@@ -72,11 +75,14 @@ async fn act(shop: &Shop, choices: &mut Choices<'_>) {
         2 => ("events", json!({"customerId": "ann", "type": "buy", "value": value, "orderId": order})),
         3 => ("respond", with(outcome, json!({"outcome": "conversion", "conversionValue": value, "orderId": order}))),
         4 => ("respond", with(outcome, json!({"outcome": "conversion", "conversionValue": value}))),
-        _ => ("respond", with(outcome, json!({"outcome": "click"}))),
+        5 => ("respond", with(outcome, json!({"outcome": "click"}))),
+        6 => (
+            "events",
+            with(outcome, json!({"type": "buy", "value": value, "orderId": choices.flag().then_some(order)})),
+        ),
+        _ => ("respond", with(outcome, json!({"outcome": "impression", "conversionValue": value}))),
     };
 
-    // Each impression has a decision, as an import assumes.
-    shop.post("recommend", json!({"customerId": "ann", "channel": "web", "limit": 3})).await;
     shop.report(path, body).await;
 }
 
@@ -90,11 +96,20 @@ async fn every_count_survives_each_of_several_moves_whatever_has_aged() {
         let new = shop().await;
         old.set_quotas(json!({"historySeconds": 10 * 86_400})).await;
 
-        for _ in 0..4 {
+        for round in 0..4 {
             for _ in 0..6 {
                 let days = *choices.pick(&[0, 1, 1, 3, 12]);
                 [&old, &new].iter().for_each(|shop| shop.node.clock.advance(DAY * days + Duration::from_secs(1)));
                 act(&old, &mut choices).await;
+            }
+
+            // The new metric lacks the records so far, and their offer may have left its category.
+            let offer = format!("offers/{}", choices.pick(&["b", "c"]));
+            let category = json!({"categoryId": choices.pick(&CATEGORIES)});
+            let metric = json!({"name": format!("late{round}"), "aggregation": "sum", "outcomes": ["conversion"], "events": ["buy"]});
+            for shop in [&old, &new] {
+                shop.put(&offer, category.clone()).await;
+                shop.post("behavioral-metrics", metric.clone()).await;
             }
 
             let mut lines = export(&old).await;
@@ -169,18 +184,19 @@ async fn a_policy_counts_the_impressions_of_a_deleted_offer_after_two_moves() {
 #[tokio::test(start_paused = true)]
 async fn a_record_counts_once_in_a_move_after_its_offer_has_changed_its_category() {
     let records = [
-        ("respond", json!({"outcome": "impression"}), "old"),
-        ("respond", json!({"outcome": "dismiss"}), "old"),
-        ("respond", json!({"outcome": "dismiss", "orderId": "1"}), "old"),
-        ("events", json!({"type": "buy"}), "new"),
+        ("respond", json!({"outcome": "impression"})),
+        ("respond", json!({"outcome": "dismiss"})),
+        ("respond", json!({"outcome": "dismiss", "orderId": "1"})),
+        ("events", json!({"type": "buy"})),
+        ("events", json!({"type": "buy", "orderId": "1"})),
     ];
-    for (path, record, category) in records {
+    for (path, record) in records {
         let old = Shop::open().await;
         let new = Shop::open().await;
         let outcomes = Vec::from_iter(record["outcome"].as_str());
         let metric = json!({"name": "m", "outcomes": outcomes, "events": ["buy"], "groupBy": ["category"]});
         for shop in [&old, &new] {
-            let categories = ["old", "new"].map(|id| json!({"id": id, "name": id}));
+            let categories = CATEGORIES.map(|id| json!({"id": id, "name": id}));
             shop.import(json!({"categories": categories, "behavioral-metrics": [metric]})).await;
         }
 
@@ -192,7 +208,7 @@ async fn a_record_counts_once_in_a_move_after_its_offer_has_changed_its_category
 
         new.import(json!({"history": export(&old).await})).await;
         let counted = &new.get("profiles/ann").await["metrics"]["m"];
-        assert_eq!(*counted, json!([{"categoryId": category, "value": 1}]), "{record}");
+        assert_eq!(*counted, json!([{"categoryId": "old", "value": 1}]), "{record}");
     }
 }
 
@@ -223,6 +239,27 @@ async fn a_summary_counts_once_and_can_be_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_changed_summary_replaces_the_earlier_one_of_its_customer() {
+    for id in [json!({}), json!({"id": "total"})] {
+        let shop = shop().await;
+        let total = |customer: &str, sum: u32| {
+            let line = summary(json!({"metric": "spent", "count": 12, "sum": sum, "min": 20, "max": 150}));
+            with(with(line, id.clone()), json!({"customerId": customer}))
+        };
+        shop.import(json!({"history": [total("ann", 900), total("lead", 900)]})).await;
+        shop.import(json!({"history": [total("ann", 950)]})).await;
+        assert_eq!(counts(&shop).await[0]["spent"], 950);
+
+        shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+        shop.import(json!({"history": [total("lead", 800)]})).await;
+        assert_eq!(counts(&shop).await[0]["spent"], 1_750);
+
+        let problem = shop.refused("POST", "import", json!({"history": [total("ann", 500), total("ann", 600)]})).await;
+        assert!(problem.contains("differs from line"), "{problem}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_summary_that_does_not_fit_its_metric_or_cap_is_refused() {
     let shop = shop().await;
     let cases = [
@@ -243,4 +280,35 @@ async fn a_summary_that_does_not_fit_its_metric_or_cap_is_refused() {
 
     let in_yen = with(summary(json!({"metric": "spent", "count": 1, "sum": 8_000})), json!({"currency": "JPY"}));
     assert!(shop.refused("POST", "import", json!({"history": [in_yen]})).await.contains("/summary"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_moved_order_counts_in_the_same_periods_and_can_still_be_refunded() {
+    for (bought_on, is_deleted) in [("2026-05-30", false), ("2026-04-01", false), ("2026-06-01", true)] {
+        let shops = [shop().await, shop().await, shop().await];
+        for shop in &shops {
+            let today = json!({"name": "today", "aggregation": "sum", "per": "day", "outcomes": ["conversion"], "events": ["buy"]});
+            shop.post("behavioral-metrics", today).await;
+        }
+
+        shops[0].import(json!({"offers": [{"id": "own", "name": "Own", "status": "active"}]})).await;
+        let offer = json!({"offerId": if is_deleted { "own" } else { "b" }});
+        if !is_deleted {
+            shops[0].import(json!({"history": [with(event("1", 10), json!({"timestamp": bought_on}))]})).await;
+        }
+        shops[0].report("respond", with(outcome("1", 10), offer)).await;
+        shops[0].put("offers/own", json!({"status": "archived"})).await;
+        shops[0].node.ok("DELETE", "/api/v1/offers/own?force=true", "").await;
+
+        for [old, new] in shops.array_windows() {
+            new.import(json!({"history": export(old).await})).await;
+        }
+        for (refund, expected) in [(-3, 7), (-7, 0)] {
+            for shop in &shops {
+                shop.report("events", with(event("1", refund), json!({"type": "refund"}))).await;
+                let metrics = counts(shop).await[0].take();
+                assert_eq!([&metrics["today"], &metrics["recent"], &metrics["spent"]], [expected; 3], "{bought_on}");
+            }
+        }
+    }
 }

@@ -378,7 +378,8 @@ async fn a_profile_that_is_full_of_events_refuses_more_until_they_leave_their_wi
     shop.report("respond", outcome("1", 80)).await;
     assert_eq!(metrics(&shop).await, json!({"visits": 5, "spent": 80, "most": 80}));
 
-    shop.travel_to("2026-06-02T00:00:00Z");
+    // By now, the day of the events has ended in every time zone.
+    shop.travel_to("2026-06-02T14:00:00Z");
     assert_eq!(names(&shop.recommend("ann").await), ["A"]);
     shop.report("events", large).await;
     assert_eq!(shop.get("profiles/ann/export").await["events"].as_array().unwrap().len(), 1);

@@ -14,6 +14,7 @@ use proffer_fuzz::{Choices, soak};
 use serde_json::{Map, Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::refunds::{event, outcome, with};
 use super::{NOTHING, Shop, names};
 use crate::decision_log;
 use crate::ledger::all_items;
@@ -235,6 +236,10 @@ fn is_refused_as_moved(answer: &Value) -> bool {
     answer["status"] == 400 && answer.to_string().contains("send it with that customer's id")
 }
 
+fn is_refused_as_erased(answer: &Value) -> bool {
+    answer["status"] == 400 && answer.to_string().contains("was erased")
+}
+
 /// Returns the conversions and the revenue in the offer's report, and the spent units of its global cap.
 async fn totals(shop: &Shop) -> Value {
     let report = shop.get("reports?groupBy=offer").await;
@@ -259,8 +264,9 @@ async fn an_order_that_is_reported_again_after_an_erasure_counts_once() {
         assert_eq!(order(&shop, id, "1", 80).await["repeat"], true);
         shop.report("events", json!({"customerId": id, "type": "purchase", "orderId": "1", "value": 80})).await;
 
-        let refund = order(&shop, id, "1", -30).await;
-        assert_eq!([&refund["ignored"], &refund["waitingForOrder"]], [&json!(true), &Value::Null]);
+        assert!(is_refused_as_erased(&try_order(&shop, id, "1", -30).await));
+        let event = json!({"customerId": id, "type": "refund", "orderId": "1", "value": -30, "idempotencyKey": "r"});
+        assert!(shop.refused("POST", "events", event).await.contains("was erased"));
         assert_eq!(status(&shop, "GET", &format!("profiles/{id}"), Value::Null).await, 404);
     }
     assert_eq!(totals(&shop).await, json!([1, 80, 1]));
@@ -268,7 +274,7 @@ async fn an_order_that_is_reported_again_after_an_erasure_counts_once() {
     let log = shop.get("decision-log?customerId=ann").await;
     let outcomes = log["items"].as_array().unwrap().iter().filter(|record| record["type"] == "outcome");
     let reasons: Vec<_> = outcomes.map(|record| &record["notCountedReason"]).collect();
-    assert_eq!(reasons, ["ignored"; 2], "{log}");
+    assert_eq!(reasons, ["ignored"], "{log}");
 
     // The hash outlasts a new order, a merge and a second erasure.
     order(&shop, "ann", "2", 5).await;
@@ -299,6 +305,66 @@ async fn an_erased_order_that_another_id_brings_by_a_merge_counts_once() {
         assert_eq!(order(&shop, into, "1", 80).await["repeat"], true);
         assert_eq!(totals(&shop).await, json!([2, 85, 2]), "{from}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_with_an_erased_id_keeps_each_refund_once() {
+    let shop = Shop::open().await;
+    for (id, refunds) in [("ann", &[10][..]), ("lead", &[10, 20]), ("old", &[20, 5])] {
+        order(&shop, id, "1", 100).await;
+        for value in refunds {
+            let refund = json!({"customerId": id, "refundId": value.to_string()});
+            shop.report("respond", with(outcome("1", -value), refund)).await;
+        }
+    }
+    assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
+
+    for id in ["lead", "old"] {
+        assert_eq!(merge(&shop, id, "ann").await, 200);
+    }
+    assert_eq!(totals(&shop).await, json!([1, 65, null]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_with_an_erased_id_neither_repeats_a_refund_nor_makes_the_revenue_negative() {
+    for (erased, refunds, expected) in [(100, &[30][..], 70), (100, &[10, 20], 70), (20, &[30], 0)] {
+        let shop = Shop::open().await;
+        order(&shop, "ann", "1", erased).await;
+        shop.report("respond", with(outcome("1", -30), json!({"refundId": "a"}))).await;
+        order(&shop, "lead", "1", 100).await;
+        for refund in refunds {
+            order(&shop, "lead", "1", -refund).await;
+        }
+        assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
+
+        assert_eq!(merge(&shop, "lead", "ann").await, 200);
+        assert_eq!(totals(&shop).await, json!([1, expected, null]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erased_redemption_is_a_repeat_and_cannot_be_refunded() {
+    let shop = Shop::with_cap(json!({"scope": "global", "limit": 1, "countOn": "redemption"})).await;
+    shop.post("code-pools", json!({"name": "P", "offerId": "A", "kind": "shared", "code": "ONCE"})).await;
+    let checkout = json!({"customerId": "ann", "code": "ONCE", "cartId": "1", "orderId": "1"});
+    assert_eq!(shop.post("redemptions/redeem", checkout.clone()).await["valid"], true);
+    assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
+
+    assert_eq!(shop.post("redemptions/redeem", checkout.clone()).await["repeat"], true);
+    let refund = shop.post("redemptions/refund", checkout).await;
+    assert!(refund["message"].as_str().unwrap().contains("was erased"), "{refund}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_keeps_a_conversion_that_the_erased_id_has_never_had() {
+    let shop = Shop::open().await;
+    shop.report("events", event("1", 100)).await;
+    order(&shop, "lead", "1", 100).await;
+    assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
+
+    assert_eq!(merge(&shop, "lead", "ann").await, 200);
+    order(&shop, "ann", "1", -30).await;
+    assert_eq!(totals(&shop).await, json!([1, 70, null]));
 }
 
 #[tokio::test(start_paused = true)]

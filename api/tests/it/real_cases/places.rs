@@ -200,3 +200,55 @@ async fn a_view_moves_the_impression_that_it_confirms_to_the_caps_of_its_own_pla
     let numbers = numbers(&shop).await;
     assert!(numbers.keys().all(|name| !(name.contains("impression") && name.contains("web-top"))), "{numbers:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_view_takes_its_value_along_when_it_moves() {
+    let shop = shop().await;
+    let best = json!({"name": "best", "aggregation": "max", "outcomes": ["impression"], "groupBy": ["channel"]});
+    shop.post("behavioral-metrics", best).await;
+
+    decide(&shop, "lead", "app").await;
+    for (channel, value) in [("web", 90), ("web", 10)] {
+        decide(&shop, "ann", channel).await;
+        report(&shop, "ann", json!({"outcome": "impression", "conversionValue": value})).await;
+    }
+    shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+
+    let numbers = numbers(&shop).await;
+    assert_eq!([numbers["metric impression on app"], numbers["metric impression on web"]], [1.0, 1.0]);
+    assert_eq!(numbers["metric best on app"] + numbers["metric best on web"], 100.0, "{numbers:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_moves_hundreds_of_outcomes_with_different_values() {
+    let shop = shop().await;
+    decide(&shop, "ann", "web").await;
+    decide(&shop, "lead", "app").await;
+    for value in 1..=300 {
+        report(&shop, "ann", json!({"outcome": "conversion", "conversionValue": value})).await;
+    }
+    shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+
+    let numbers = numbers(&shop).await;
+    assert_eq!((numbers["metric spent on app"], numbers.get("metric spent on web")), (45_150.0, None));
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
+async fn a_merge_that_would_move_more_than_a_log_record_holds_changes_nothing() {
+    let shop = shop().await;
+    let metric = |number| json!({"name": format!("m{number}"), "aggregation": "sum", "outcomes": ["conversion"], "groupBy": ["channel"]});
+    shop.import(json!({"behavioral-metrics": Vec::from_iter((0..90).map(metric))})).await;
+
+    decide(&shop, "ann", "web").await;
+    decide(&shop, "lead", "app").await;
+    for value in 1..=1_300 {
+        report(&shop, "ann", json!({"outcome": "conversion", "conversionValue": value})).await;
+    }
+
+    let before = shop.get("profiles/ann").await;
+    let reply = shop.node.call("POST", "/api/v1/profiles/ann/merge", r#"{"from": "lead"}"#).await;
+    assert_eq!(reply.status, 409, "{}", reply.json());
+    assert_eq!(shop.get("profiles/ann").await, before);
+    decide(&shop, "lead", "app").await;
+}

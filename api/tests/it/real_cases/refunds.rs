@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::orders::export;
 use super::{NOTHING, Shop, names};
 
 /// Opens a shop whose offer has these caps, an experiment without a holdout, and metrics of orders by both routes.
@@ -463,4 +464,60 @@ async fn an_event_with_an_order_has_the_limit_of_a_conversion() {
     let shop = Shop::open().await;
     let order = with(event("1", 1e10), json!({"idempotencyKey": "huge"}));
     assert!(shop.refused("POST", "events", order).await.contains("/value"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_equal_refund_by_another_route_is_a_copy_unless_both_have_an_id() {
+    let ids = [json!({}), json!({"refundId": "a"}), json!({"refundId": "b"})];
+    for (first, second, expected) in [(0, 0, 70), (0, 1, 70), (1, 0, 70), (1, 2, 40)] {
+        let old = shop(json!([])).await;
+        old.report("respond", outcome("1", 100)).await;
+        old.report("respond", with(outcome("1", -30), ids[first].clone())).await;
+        old.report("events", with(event("1", -30), with(json!({"type": "refund"}), ids[second].clone()))).await;
+        assert_eq!(old.get("reports").await["items"][0]["revenue"], expected, "{first}, {second}");
+
+        let new = shop(json!([])).await;
+        new.import(json!({"history": export(&old).await})).await;
+        assert_eq!([&metrics(&old).await["spent"], &metrics(&new).await["spent"]], [expected; 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_routes_of_a_refund_may_split_it_differently_and_a_move_keeps_the_result() {
+    let cases: [(&[(&str, i32)], i32); 5] = [
+        (&[("conversion", 60), ("refund", 30), ("refund", 30)], 40),
+        (&[("conversion", 20), ("buy", 20), ("buy", 10)], 70),
+        (&[("conversion", 30), ("buy", 10), ("buy", 20), ("refund", 30)], 70),
+        (&[("conversion", 30), ("conversion", 30), ("refund", 30)], 40),
+        (&[("conversion", 30), ("refund", 20)], 50),
+    ];
+    let send = async |shop: &Shop, &(name, value): &(&str, i32), key: usize| {
+        let key = json!({"idempotencyKey": format!("refund {key}")});
+        match name {
+            "conversion" => shop.post("respond", with(outcome("1", -value), key)).await,
+            _ => shop.post("events", with(event("1", -value), with(key, json!({"type": name})))).await,
+        }
+    };
+
+    for (refunds, expected) in cases {
+        for (before, after) in [refunds.len() - 1, refunds.len()].map(|moved| refunds.split_at(moved)) {
+            let old = shop(json!([])).await;
+            old.report("respond", outcome("1", 100)).await;
+            old.report("events", event("1", 100)).await;
+            for (key, refund) in before.iter().enumerate() {
+                send(&old, refund, key).await;
+            }
+
+            let new = shop(json!([])).await;
+            new.import(json!({"history": export(&old).await})).await;
+
+            for shop in [&old, &new] {
+                if let Some(refund) = after.first() {
+                    send(shop, refund, before.len()).await;
+                }
+                assert_eq!(metrics(shop).await["spent"], expected, "{before:?}, {after:?}");
+            }
+            assert_eq!(old.get("reports").await["items"][0]["revenue"], expected);
+        }
+    }
 }

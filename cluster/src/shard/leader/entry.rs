@@ -20,6 +20,7 @@ use crate::catalog::view::TenantView;
 use crate::inbox::pending::{CallStage, Pending, Served};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest, TrafficClass};
 use crate::ports::propose::Proposed;
+use crate::shard::recording::fits_in_log;
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::invariants::Violation;
@@ -50,6 +51,8 @@ enum Speculation {
     Ran((Sequence, Outcome), Vec<AccountId>),
     /// The command would mark a fact as over a global cap that may have room, so the overlay does not have it.
     LacksUnits,
+    /// The command would move more stored facts than one log record can describe.
+    TooLarge,
 }
 
 /// The state of the proposed entry's writes.
@@ -99,6 +102,7 @@ impl ShardLeader {
 
         match ran {
             Err(error) => self.answer(pending, Err(error)),
+            Ok(Speculation::TooLarge) => self.reconsider(rewind(pending, &command), Refusal::ProfileTooLarge),
             Ok(Speculation::LacksUnits) => self.await_grant(rewind(pending, &command), &command.op, leader),
             Ok(Speculation::Ran((_, Outcome::Refused(refusal)), _)) => {
                 self.reconsider(rewind(pending, &command), refusal)
@@ -167,6 +171,9 @@ impl ShardLeader {
 
             let mut trial = self.overlay.try_within(&self.state, position, command, allowance);
             while self.renew_plans(command, trial.assumed_plans(), view) {
+                if !fits_in_log(command) {
+                    return Speculation::TooLarge;
+                }
                 trial = self.overlay.try_within(&self.state, position, command, allowance);
             }
 

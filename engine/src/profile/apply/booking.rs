@@ -189,21 +189,21 @@ impl InteractionHistory {
 
         let (removed, added) = difference(before, after, |counts| &counts.metrics);
         let mut has_lost_extreme = false;
-        for (feed, at) in removed.into_iter().filter(|(feed, at)| feed.window.still_counts(*at, now)) {
+        for (feed, at) in removed.into_iter().filter(|(feed, at)| feed.window.contains(*at, now)) {
             has_lost_extreme |= self.metrics.retract(feed, *at);
         }
-        for (feed, at) in added.into_iter().filter(|(feed, at)| feed.window.still_counts(*at, now)) {
+        for (feed, at) in added.into_iter().filter(|(feed, at)| feed.window.contains(*at, now)) {
             self.metrics.feed_unsettled(feed, *at);
         }
         has_lost_extreme
     }
 
     /// Computes the minimums and maximums of metrics again from the facts. O(facts).
-    pub(super) fn restore_extremes(&mut self, now: Timestamp) {
+    pub(super) fn restore_extremes(&mut self) {
         let counted = self.orders.iter().flat_map(|order| contribution(&order).metrics);
         let outcomes = self.offers.outcomes().iter().chain(self.offers.withheld());
-        let counted = counted.chain(self.past_records.occurrences()).chain(outcomes.flat_map(OutcomeFact::occurrences));
-        self.metrics.restore_extremes(counted.filter(|(feed, at)| feed.window.still_counts(*at, now)));
+        let counted = counted.chain(self.receipts.occurrences()).chain(outcomes.flat_map(OutcomeFact::occurrences));
+        self.metrics.restore_extremes(counted.map(|(feed, _)| feed));
     }
 
     /// Gives freed units to later orders that their caps have refused, and removes those units from `freed`.
@@ -272,7 +272,7 @@ fn difference<'a, T: PartialEq>(
 }
 
 /// Returns the records whose sums turn the report lines of `before` into those of `after`.
-fn report_changes(before: &[Contribution], after: &Contribution, day: Day) -> Vec<LoggedOutcome> {
+pub(super) fn report_changes(before: &[Contribution], after: &Contribution, day: Day) -> Vec<LoggedOutcome> {
     let added = after.lines.iter().map(|line| (line, 1_i64));
     let removed = before.iter().flat_map(|counts| &counts.lines).map(|line| (line, -1));
     let mut changes = BTreeMap::new();

@@ -12,7 +12,7 @@ use crate::level::Level;
 use crate::limits::FACT_BYTES_MAX;
 use crate::profile::apply::respond::Taken;
 use crate::profile::apply::{Refusal, Responded};
-use crate::profile::command::planning::Plan;
+use crate::profile::command::planning::{Occurrence, Plan};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{DecisionId, TakeAccount};
 use crate::profile::ledger::offer_facts::Booked;
@@ -36,7 +36,7 @@ pub(crate) struct Draft<'a, L> {
     /// The quota `factBytes` of the command's tenant.
     pub(super) fact_bytes: u32,
     /// The caps and metrics that count stored facts, in place of those that the facts arrived with.
-    pub(super) plans: Vec<Plan>,
+    pub(super) plans: BTreeMap<Occurrence, Plan>,
     /// The hashes of the orders whose outcomes have moved to another proposition, until their claims follow.
     pub(super) moved_orders: BTreeSet<u64>,
     /// True if a metric may have lost its minimum or maximum. They are computed again once, when the profile is stored.
@@ -80,7 +80,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
             trust: Trust::default(),
             day: Day::default(),
             fact_bytes: FACT_BYTES_MAX,
-            plans: Vec::new(),
+            plans: BTreeMap::new(),
             moved_orders: BTreeSet::new(),
             has_stale_extremes: false,
         }
@@ -123,7 +123,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
 
     pub(crate) fn store_profile(&mut self, id: ProfileId, mut profile: Profile) {
         if std::mem::take(&mut self.has_stale_extremes) {
-            profile.interactions.get_or_insert_default().restore_extremes(self.now());
+            profile.interactions.get_or_insert_default().restore_extremes();
         }
 
         profile.make_room();

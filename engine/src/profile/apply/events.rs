@@ -20,7 +20,7 @@ impl<L: StateReader> Draft<'_, L> {
         let mut answer = Responded::default();
         let at = event.at.map_or(self.now(), |at| at.min(self.now()));
         match event.order.as_deref() {
-            Some(order) if profile.interactions.as_ref().is_some_and(|of| of.is_erased_order(order.hash)) => {}
+            Some(order) if self.repeats_erased_order(&profile, order)? => {}
             Some(order) => {
                 self.check_order_is_own(&id, &profile, order)?;
                 let fact = order.fact(self.trust.into(), at, None, &event.metrics.feeds);

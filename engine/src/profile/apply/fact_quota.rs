@@ -122,8 +122,7 @@ impl<L: StateReader> Draft<'_, L> {
         let has_too_many_events = is_plain_event && grows(Profile::event_weight) && profile.event_weight() > half;
 
         if is_crowded {
-            let now = self.now();
-            self.writes.profiles[0].1.forget_exports(now);
+            self.writes.profiles[0].1.forget_exports();
         }
 
         let is_too_large = needs_room && !self.has_room(&self.writes.profiles[0].1, write);

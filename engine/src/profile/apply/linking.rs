@@ -350,7 +350,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Returns the caps and the metrics that count a stored fact now. Unless the command has them, they are those that the
     /// fact has stored, which the leader then compares with the catalog.
     pub(super) fn current_plan(&mut self, occurrence: Occurrence, caps: &[CapTake], feeds: &[Feed]) -> Plan {
-        if let Some(plan) = self.plans.iter().find(|plan| plan.occurrence == occurrence) {
+        if let Some(plan) = self.plans.get(&occurrence) {
             return plan.clone();
         }
 
@@ -538,7 +538,7 @@ impl Profile {
         self.retract_exposure(outcome.shown.moved_to(booked.at));
 
         let history = self.interactions.get_or_insert_default();
-        for feed in implied.feeds.iter().filter(|feed| feed.window.still_counts(booked.at, now)) {
+        for feed in implied.feeds.iter().filter(|feed| feed.window.contains(booked.at, now)) {
             history.metrics.retract(feed, booked.at);
         }
         for (cap, _) in booked.units.extract_if(.., |(_, account)| matches!(account, TakeAccount::Profile { .. })) {
@@ -580,7 +580,7 @@ impl Profile {
         self.insert_exposure(outcome.shown.moved_to(booked.at));
 
         let history = self.interactions.get_or_insert_default();
-        for feed in feeds.iter().filter(|feed| feed.window.still_counts(booked.at, now)) {
+        for feed in feeds.iter().filter(|feed| feed.window.contains(booked.at, now)) {
             history.metrics.feed(feed, booked.at);
         }
         for unit in caps.iter().filter(|unit| unit.count_on == CountEvent::Impression) {

@@ -350,9 +350,14 @@ impl<L: StateReader> Draft<'_, L> {
         let stored: Vec<&str> = profile.attributes.iter().map(|(symbol, _)| names.name(*symbol)).collect();
         profile.inherit_write_times(&other, &stored);
         let orders = other.interactions.as_ref().map(|history| history.orders.clone()).unwrap_or_default();
-        let receipts = other.interactions.as_ref().map(|history| history.past_records.clone()).unwrap_or_default();
+        let receipts = other.interactions.as_ref().map(|history| history.receipts.clone()).unwrap_or_default();
+        if self.trust != Trust::Key && profile.interactions.get_or_insert_default().exceeds_page_orders_with(&orders) {
+            return Err(Refusal::ProfileTooLarge);
+        }
+
         let sides = [&*profile, &other].map(Profile::unnamed_outcomes);
-        profile.take_in(other, key_scope(&from))?;
+        let uplift = profile.take_in(other, key_scope(&from))?;
+        self.tally(&merge.tenant, uplift.into_iter().map(TallyUpdate::Contribution));
         names.check_bytes(profile)?;
         let fresh = names.fresh();
         profile.prune_buckets(self.now());

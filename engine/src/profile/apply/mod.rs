@@ -245,7 +245,7 @@ pub(super) fn prepare<'a, L: StateReader>(
     (draft.trust, draft.day) = (command.caller.trust, command.caller.day);
     draft.writes.report_bytes = command.caller.report_bytes;
     draft.fact_bytes = command.caller.fact_bytes.unwrap_or(draft.fact_bytes);
-    draft.plans.clone_from(&command.caller.plans);
+    draft.plans.extend(command.caller.plans.iter().map(|plan| (plan.occurrence, plan.clone())));
     let outcome = run(&mut draft, position, command)?;
     draft.check_room_for_facts(&command.op)?;
     draft.note_visit(&command.op, &command.caller, draft.now());

@@ -7,14 +7,14 @@ use crate::catalog::outcomes::{CONVERSION, REDEMPTION};
 use crate::keys::{CapKey, Micros};
 use crate::limits::{FACTS_PER_ORDER, PAGE_ORDERS_PER_DAY};
 use crate::model::settings::Sentiment;
-use crate::profile::apply::booking::Change;
+use crate::profile::apply::booking::{Change, report_changes};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::respond::{is_repeat, named_outcomes};
 use crate::profile::apply::{Refusal, Responded};
 use crate::profile::command::past::PastRecord;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
-use crate::profile::ledger::contribution::OrderError;
+use crate::profile::ledger::contribution::{Contribution, OrderError};
 use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, Order, OrderFacts, Source, Unit, UnitState};
 use crate::profile::ledger::offer_facts::OutcomeFact;
@@ -89,7 +89,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
 
             after.provisional.retain(|known| fact.claim.is_none_or(|named| named.subject() != known.claim.subject()));
-            after.received_at.get_or_insert(self.now());
+            after.received_at = Some(before.arrival(fact.source, fact.stated_at(), self.now()));
             self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);
         }
 
@@ -163,6 +163,7 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Lets the customer count as converted in the order's experiments, if they measure the outcome of `report`.
+    /// The offers do not matter, because a control group cannot name them.
     fn count_for_uplift(
         &mut self,
         id: &ProfileId,
@@ -171,10 +172,9 @@ impl<L: StateReader> Draft<'_, L> {
         report: &Fact,
     ) {
         let Some(at) = order.leading_report().map(|first| first.at) else { return };
-        let offer = report.claim.map_or(EVERY_OFFER, |claim| claim.shown.offer);
         let outcome = report.claim.map_or(CONVERSION, |claim| claim.outcome);
 
-        let conversion = Conversion { offer, order: NonZeroU64::new(order.hash), origin: order.origin };
+        let conversion = Conversion { offer: EVERY_OFFER, order: NonZeroU64::new(order.hash), origin: order.origin };
         let converted = history.experiments.convert(&order.experiments, conversion, outcome, at);
         self.tally(&id.tenant, converted.into_iter().map(TallyUpdate::Contribution));
     }
@@ -187,8 +187,8 @@ impl<L: StateReader> Draft<'_, L> {
         respond: &Respond,
         order: &Order,
     ) -> Result<Responded, Refusal> {
-        if profile.interactions.as_ref().is_some_and(|history| history.is_erased_order(order.hash)) {
-            return Ok(self.ignore_erased_order(id, respond, order));
+        if self.repeats_erased_order(profile, order)? {
+            return Ok(self.ignore_erased_order(id, respond));
         }
         self.check_order_is_own(id, profile, order)?;
 
@@ -228,14 +228,15 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(answer)
     }
 
-    /// Logs an outcome as ignored, because its order was counted before an erasure.
-    fn ignore_erased_order(&mut self, id: &ProfileId, respond: &Respond, order: &Order) -> Responded {
-        let mut call = LoggedOutcome { uncounted: Some(Uncounted::Ignored), ..respond.logged(self.origin()) };
-        if order.is_refund() {
-            call.kind = OutcomeKind::Refund;
-        }
+    /// See [`InteractionHistory::check_erased_order`].
+    pub(super) fn repeats_erased_order(&self, profile: &Profile, order: &Order) -> Result<bool, OrderError> {
+        profile.interactions.as_ref().map_or(Ok(false), |history| history.check_erased_order(order, self.trust))
+    }
 
-        let answer = Responded { repeat: !order.is_refund(), ..Responded::default() };
+    /// Logs an outcome as ignored, because its order was counted before an erasure.
+    fn ignore_erased_order(&mut self, id: &ProfileId, respond: &Respond) -> Responded {
+        let call = LoggedOutcome { uncounted: Some(Uncounted::Ignored), ..respond.logged(self.origin()) };
+        let answer = Responded { repeat: true, ..Responded::default() };
         self.log_outcomes(id, vec![call], answer);
         answer
     }
@@ -269,7 +270,8 @@ impl<L: StateReader> Draft<'_, L> {
             || respond.proposition.is_some()
             || profile.offer_facts().has_order(respond.offer, order.hash);
         if respond.outcome != REDEMPTION && may_add {
-            let joined = self.join(id, profile, respond, known.received_at.unwrap_or(self.now()), answer)?;
+            let arrived_at = known.arrival(self.trust.into(), respond.client_time.unwrap_or(self.now()), self.now());
+            let joined = self.join(id, profile, respond, arrived_at, answer)?;
             claim.proposition = joined.proposition;
             self.return_spare(joined.spare);
         }
@@ -374,14 +376,21 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
 
-        history.offers.date_orders(|hash| versions.get(&hash)?.iter().filter_map(|order| order.received_at).min());
+        history.offers.date_orders(|hash| {
+            let versions = versions.get(&hash)?;
+            versions.first()?.common_arrival(versions.last()?)
+        });
         self.relink_all(id, profile);
         self.review_outcomes(id, profile);
 
         let mut changes = Vec::new();
+        let mut refunds = Vec::new();
         for before in versions.into_values() {
             let mut after = before.iter().cloned().reduce(|own, other| own.union(&other)).unwrap_or_default();
-            if profile.interactions.as_ref().is_some_and(|history| history.repeats_erased_order(&after)) {
+            let history = profile.interactions.get_or_insert_default();
+            if let Some(erased) = history.erased_copy_of(&after) {
+                let lines = history.keep_refunds(&after, erased);
+                refunds.extend(report_changes(&[], &Contribution { lines, ..Contribution::default() }, self.day));
                 after = self.withdraw_order(id, profile, after);
             }
 
@@ -406,7 +415,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let records = self.book(profile.interactions.get_or_insert_default(), changes);
-        self.log_outcomes(id, records, Responded::default());
+        self.log_outcomes(id, [records, refunds].concat(), Responded::default());
     }
 
     /// Removes an order's outcomes, and returns the order without facts. Booking it gives back all that it has counted.
@@ -429,6 +438,17 @@ impl InteractionHistory {
     /// Counts the orders of a day that no server has confirmed. O(orders).
     fn page_orders_on(&self, day: Day) -> usize {
         self.orders.iter().filter(|order| order.origin.source != Trust::Key && order.origin.day == day).count()
+    }
+
+    /// Returns true if the `incoming` orders of a merged profile would give some day more orders from pages than they may report.
+    pub(super) fn exceeds_page_orders_with(&self, incoming: &FactSet) -> bool {
+        let mut added = BTreeMap::<Day, usize>::new();
+        for order in
+            incoming.iter().filter(|order| order.origin.source != Trust::Key && !self.orders.contains(order.hash))
+        {
+            *added.entry(order.origin.day).or_default() += 1;
+        }
+        added.into_iter().any(|(day, count)| count + self.page_orders_on(day) > PAGE_ORDERS_PER_DAY)
     }
 
     /// Returns the stored facts of the order with this `hash`, and a copy for the command to change.

@@ -31,11 +31,15 @@ impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn import_past(&mut self, past: &PastRecords) -> Result<Outcome, Refusal> {
         let id = ProfileId { tenant: past.tenant.clone(), customer: past.customer.clone() };
         let mut profile = self.open_active(&id)?;
-        let has_imports = !profile.receipts_mut().is_empty();
+        let keeps_readings = !profile.receipts_mut().is_empty() || past.records.iter().any(|record| record.had_history);
         let mut stale = Stale::default();
         let mut records = 0;
         for record in &past.records {
-            records += u32::from(self.import_record(&id, &mut profile, record, &mut stale)?);
+            let twin = profile
+                .receipts_mut()
+                .twin_of(record.digest, record.scope)
+                .map(|digest| PastRecord { digest, ..record.clone() });
+            records += u32::from(self.import_record(&id, &mut profile, twin.as_ref().unwrap_or(record), &mut stale)?);
         }
 
         if stale.progress == Progress::Replacement {
@@ -50,7 +54,7 @@ impl<L: StateReader> Draft<'_, L> {
         let history = profile.interactions.get_or_insert_default();
         history.restore_answers(&stale.outcomes, &past.positive_outcomes);
 
-        if records > 0 || has_imports && stale.progress != Progress::None {
+        if records > 0 || keeps_readings && stale.progress != Progress::None {
             profile.trim_history(self.now(), past.history_ms);
             self.make_room_for_exports(&mut profile, past);
             self.store_profile(id, profile);
@@ -68,7 +72,7 @@ impl<L: StateReader> Draft<'_, L> {
         let mut exports: Vec<Export> = numbered.filter_map(|record| record.export).collect();
         exports.dedup_by(|one, other| one.is_same_reading(*other));
         for export in exports {
-            profile.interactions.get_or_insert_default().forget_receipts(export, self.now());
+            profile.interactions.get_or_insert_default().forget_receipts(export);
         }
     }
 
@@ -84,7 +88,11 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(false);
         }
         if record.is_deleted {
-            return self.remove_record(profile, record.digest, stale);
+            let is_removed = self.remove_record(profile, record.digest, stale)?;
+            if is_removed {
+                profile.receipts_mut().note_removal();
+            }
+            return Ok(is_removed);
         }
 
         if record.export.is_some_and(|export| !profile.receipts_mut().admit(record, export, self.now(), stale)) {
@@ -188,7 +196,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Removes the records of earlier exports that a later one lacks, or has summarized.
     fn remove_replaced(&mut self, profile: &mut Profile, stale: &mut Stale) {
         let history = profile.interactions.get_or_insert_default();
-        let readings = history.past_records.readings().clone();
+        let readings = history.receipts.readings().clone();
         let orders = history.orders.clone();
 
         // An order ages as a whole, so its refunds leave with its first report.
@@ -219,18 +227,20 @@ impl<L: StateReader> Draft<'_, L> {
         let mut stale = Stale::default();
         for (digest, receipt) in incoming.iter() {
             // Equal lines of two customers are different records, unless they have an identity.
-            let is_repeat = receipt.content.is_some() && profile.receipts_mut().get(digest).is_some();
+            let is_known = profile.receipts_mut().get(digest).is_some();
+            let is_repeat = is_known && receipt.content.is_some();
+            let scope = receipt.effects.as_ref().and_then(|effects| effects.scope);
             let is_order = receipt.effects.as_ref().is_some_and(|effects| matches!(effects.stored, Stored::Order(_)));
-            if !is_repeat {
+            if let Some(scope) = scope.filter(|_| is_known) {
+                profile.receipts_mut().insert_twin(digest, scope, &receipt);
+            } else if !is_repeat {
                 profile.receipts_mut().insert(digest, &receipt);
             } else if !is_order {
                 self.undo(profile, digest, &receipt, &mut stale);
             }
         }
 
-        if !incoming.is_empty() {
-            profile.receipts_mut().readings_mut().take_in(incoming.readings());
-        }
+        profile.receipts_mut().take_notes_of(incoming);
         self.has_stale_extremes |= incoming.start().is_some();
     }
 
@@ -247,7 +257,7 @@ impl<L: StateReader> Draft<'_, L> {
                 caps.iter().for_each(|cap| history.change_uses(*cap, at, 1 - i64::from(count)));
             }
             Stored::Total(Total::Metric(tally)) => {
-                for feed in feeds.iter().step_by(2).filter(|feed| feed.window.still_counts(at, now)) {
+                for feed in feeds.iter().step_by(2).filter(|feed| feed.window.contains(at, now)) {
                     self.has_stale_extremes |= history.metrics.subtract(feed, tally, at);
                 }
                 return true;
@@ -267,7 +277,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         let history = profile.interactions.get_or_insert_default();
         caps.iter().for_each(|cap| history.uncount_use(*cap, at));
-        for feed in feeds.iter().filter(|feed| feed.window.still_counts(at, now)) {
+        for feed in feeds.iter().filter(|feed| feed.window.contains(at, now)) {
             self.has_stale_extremes |= history.metrics.retract(feed, at);
         }
         true
@@ -322,8 +332,9 @@ impl PastRecord {
         };
 
         let at = self.counts_at(now);
+        let scope = (self.content.is_none() && self.export.is_none()).then_some(self.scope);
         let mut effects =
-            Effects { imported_at: now, at, export: self.export, stored, caps: Vec::new(), feeds: Vec::new() };
+            Effects { imported_at: now, at, export: self.export, scope, stored, caps: Vec::new(), feeds: Vec::new() };
         effects.note_caps(self, now);
         Receipt { content: self.content, settled: Vec::new(), effects: Some(effects) }
     }
@@ -377,17 +388,17 @@ impl Effects {
 
 impl Profile {
     /// Drops the receipts of all exports, which took no room at the exporter. O(1) for a profile that has not moved.
-    pub(super) fn forget_exports(&mut self, now: Timestamp) {
+    pub(super) fn forget_exports(&mut self) {
         let Some(history) = &mut self.interactions else { return };
-        let exports = Vec::from_iter(history.past_records.readings().exports());
+        let exports = Vec::from_iter(history.receipts.readings().exports());
         if !exports.is_empty() {
-            exports.into_iter().for_each(|export| history.forget_receipts(export, now));
+            exports.into_iter().for_each(|export| history.forget_receipts(export));
             self.tidy();
         }
     }
 
     fn receipts_mut(&mut self) -> &mut Receipts {
-        &mut self.interactions.get_or_insert_default().past_records
+        &mut self.interactions.get_or_insert_default().receipts
     }
 }
 
@@ -405,7 +416,7 @@ impl InteractionHistory {
         }
 
         let Some(effects) = &mut receipt.effects else {
-            feeds.iter().for_each(|feed| self.metrics.settle(feed, at));
+            feeds.iter().for_each(|feed| self.metrics.settle(feed));
             receipt.settled.extend(feeds.iter().map(|feed| (feed.metric, feed.generation)));
             return true;
         };
@@ -436,41 +447,34 @@ impl InteractionHistory {
     }
 
     /// Drops the receipts of one reading. Their counts stay. O(receipts).
-    fn forget_receipts(&mut self, export: Export, now: Timestamp) {
+    fn forget_receipts(&mut self, export: Export) {
         let is_meant = |effects: &mut Effects| effects.export.is_some_and(|own| own.is_same_reading(export));
-        if !self
-            .past_records
-            .iter()
-            .filter_map(|(_, receipt)| receipt.effects)
-            .any(|mut effects| is_meant(&mut effects))
-        {
+        if !self.receipts.iter().filter_map(|(_, receipt)| receipt.effects).any(|mut effects| is_meant(&mut effects)) {
             return;
         }
 
         let mut latest = None;
-        self.past_records.retain(|_, receipt| {
+        self.receipts.retain(|_, receipt| {
             let Some(Effects { at, feeds, .. }) = receipt.effects.take_if(is_meant) else { return true };
-            for feed in feeds.iter().filter(|feed| feed.window.still_counts(at, now)) {
-                self.metrics.settle(feed, at);
-            }
+            feeds.iter().for_each(|feed| self.metrics.settle(feed));
             latest = latest.max(Some(at));
             false
         });
 
-        self.past_records.readings_mut().forget(export, latest);
+        self.receipts.readings_mut().forget(export, latest);
     }
 
     /// Reduces the receipts that are at least `age_ms` old to their hashes. Their counts stay. O(1) if there are none.
     pub(crate) fn trim_receipts(&mut self, now: Timestamp, age_ms: i64) {
         let is_old = |imported_at| now.since_ms(imported_at) >= age_ms;
-        if !self.past_records.start().is_some_and(is_old) {
+        if !self.receipts.start().is_some_and(is_old) {
             return;
         }
 
-        self.past_records.retain(|_, receipt| {
+        self.receipts.retain(|_, receipt| {
             if let Some(Effects { at, feeds, .. }) = receipt.effects.take_if(|effects| is_old(effects.imported_at)) {
-                for feed in feeds.iter().filter(|feed| feed.window.still_counts(at, now)) {
-                    self.metrics.settle(feed, at);
+                for feed in feeds.iter().filter(|feed| feed.window.contains(at, now)) {
+                    self.metrics.settle(feed);
                     receipt.settled.push((feed.metric, feed.generation));
                 }
             }

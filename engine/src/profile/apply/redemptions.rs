@@ -223,7 +223,15 @@ impl OwnerSearch {
     fn is_used_up(&self, profile: &Profile, now: Timestamp) -> bool {
         self.limits.iter().any(|&(cap, limit, return_on_refund)| {
             let count_on = CountEvent::Outcome(REDEMPTION);
-            let earlier = Backfill { cap, offer: self.offer, placement: None, count_on, return_on_refund };
+            let earlier = Backfill {
+                cap,
+                offer: self.offer,
+                placement: None,
+                count_on,
+                return_on_refund,
+                follows_zone: false,
+                is_added: true,
+            };
             let uses = profile.cap_confirmed(cap, Window::Lifetime, now) + earlier.uses(profile, Window::Lifetime, now);
             uses >= limit.max(1)
         })

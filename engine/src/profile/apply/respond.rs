@@ -296,7 +296,8 @@ impl<L: StateReader> Draft<'_, L> {
 
             let seen = respond.dimensions().at(now);
             let value = respond.value.map(|amount| amount.value);
-            profile.count_impression(seen, shown, respond.own_feeds());
+            profile.count_impression(seen, shown, std::iter::empty());
+            profile.measure_outcome(respond, true, now);
             profile.interactions.get_or_insert_default().note_impression_value(seen, value);
             Some(charge.booked(now, units))
         };
@@ -427,7 +428,7 @@ impl<L: StateReader> Draft<'_, L> {
 impl Profile {
     /// Counts an outcome without an order in metrics. If it `is_stored` and names no decision, it may still change its group.
     fn measure_outcome(&mut self, respond: &Respond, is_stored: bool, now: Timestamp) {
-        if !is_stored || respond.holdouts.is_none() {
+        if !is_stored || !respond.may_move() {
             return self.update_metrics(&respond.metrics, Trigger::Itself, now);
         }
 
@@ -450,13 +451,16 @@ impl Profile {
         history.note_impression_value(seen, view.value.map(|amount| amount.value));
 
         let is_lost = |feed: &&Feed| view.own_feeds().all(|own| own.series() != feed.series());
-        for feed in counted.iter().filter(is_lost).filter(|feed| feed.window.still_counts(at, now)) {
+        for feed in counted.iter().filter(is_lost).filter(|feed| feed.window.contains(at, now)) {
             history.metrics.retract(feed, at);
         }
 
         let is_gained = |feed: &&Feed| counted.iter().all(|known| known.series() != feed.series());
-        for feed in view.own_feeds().filter(is_gained).filter(|feed| feed.window.still_counts(at, now)) {
-            history.metrics.feed(feed, at);
+        for feed in view.own_feeds().filter(is_gained).filter(|feed| feed.window.contains(at, now)) {
+            match view.may_move() {
+                true => history.metrics.feed_unsettled(feed, at),
+                false => history.metrics.feed(feed, at),
+            }
         }
     }
 
@@ -490,6 +494,11 @@ impl Respond {
     fn revenue(&self) -> Micros {
         let earns = self.order.is_none() && self.outcome != IMPRESSION && self.sentiment != Sentiment::Negative;
         self.value.filter(|_| earns).unwrap_or_default().value
+    }
+
+    /// Returns true if the outcome names no decision and no order, so that its own count follows its link.
+    fn may_move(&self) -> bool {
+        self.proposition.is_none() && self.order.is_none()
     }
 
     /// Returns the metrics that count the outcome itself.
@@ -530,7 +539,7 @@ impl Respond {
         fact.inherited = self.inherited;
         fact.bind(origin.source, self.order.is_some());
 
-        if self.proposition.is_none() && self.order.is_none() {
+        if self.may_move() {
             let value = self.value.map(|amount| amount.value);
             fact.set_own_count(&OwnCount { origin, value, feeds: self.own_feeds().cloned().collect(), booked: None });
         }

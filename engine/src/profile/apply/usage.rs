@@ -302,7 +302,7 @@ impl Allowance<'_> {
         // The next write drops the facts that have expired, and the receipts of exports.
         if profile.is_some_and(is_full) {
             let mut current = Draft::new(&reader, now).open_profile(id);
-            current.forget_exports(now);
+            current.forget_exports();
             if is_full(&current) {
                 return Err(Refusal::ProfileFull);
             }

@@ -4,6 +4,7 @@ use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::calendar::Calendar;
+use crate::catalog::caps::effective_window;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
 use crate::codec::encode;
@@ -13,7 +14,7 @@ use crate::keys::{CategoryKey, ChannelKey, CustomerId, MetricKey, Micros, OfferK
 use crate::limits::{EVENT_STEPS_MAX, METRIC_GROUP_BYTES};
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
-use crate::model::offer::CapWindow;
+use crate::model::offer::CapPer;
 use crate::model::settings::currency::Amount;
 use crate::model::{Entity, Status};
 use crate::primitives::counting::{Window, cap_window};
@@ -24,7 +25,7 @@ use crate::profile::ledger::facts::{Message, Order, OrderReport};
 use crate::profile::state::Profile;
 use crate::profile::state::metrics::{Feed, Group, GroupRef, MetricUpdates, Metrics, Trigger, aggregate};
 use crate::profile::state::view::Instant;
-use crate::time::{CalendarFrame, Timestamp};
+use crate::time::{CalendarFrame, DAY_MS, HOUR_MS, Timestamp};
 use crate::value::{Members, Value};
 
 /// The largest absolute number that metrics aggregate. An event with a larger number affects only count metrics.
@@ -85,12 +86,7 @@ pub(super) fn metric_value(amount: Option<Amount>, order: Option<&Order>) -> Opt
 }
 
 /// Returns the operation that records an outcome, with its metric updates. O(metrics).
-pub fn measure_respond(
-    catalog: &TenantCatalog,
-    profile: Option<&Profile>,
-    mut respond: Respond,
-    at: &Instant,
-) -> ShardOp {
+pub fn measure_respond(catalog: &TenantCatalog, profile: Option<&Profile>, mut respond: Respond) -> ShardOp {
     let value = metric_value(respond.value, respond.order.as_deref());
     let happening = |what| MetricEvent {
         what: EventKind::Outcome(what),
@@ -106,10 +102,10 @@ pub fn measure_respond(
     let mut feeds = Vec::new();
     if respond.outcome != IMPRESSION || value.is_some() {
         let implied = MetricEvent { value: None, ..happening("impression") };
-        feeds_of(catalog, &implied, Trigger::Impression(0), at, &mut feeds);
+        feeds_of(catalog, &implied, Trigger::Impression(0), &mut feeds);
     }
     if let Some(word) = catalog.outcomes().word(respond.outcome) {
-        feeds_of(catalog, &happening(word), Trigger::Itself, at, &mut feeds);
+        feeds_of(catalog, &happening(word), Trigger::Itself, &mut feeds);
     }
 
     if !feeds.is_empty() {
@@ -119,7 +115,7 @@ pub fn measure_respond(
 }
 
 /// Returns the metrics that count a stored outcome or an implied impression.
-pub(super) fn feeds_of_occurrence(catalog: &TenantCatalog, occurrence: Occurrence, at: &Instant) -> Vec<Feed> {
+pub(super) fn feeds_of_occurrence(catalog: &TenantCatalog, occurrence: Occurrence) -> Vec<Feed> {
     let Occurrence { shown, outcome, value, follows_order } = occurrence;
     let Some(name) = catalog.outcomes().word(outcome) else { return Vec::new() };
     let happening = MetricEvent {
@@ -134,7 +130,7 @@ pub(super) fn feeds_of_occurrence(catalog: &TenantCatalog, occurrence: Occurrenc
 
     let mut feeds = Vec::new();
     let trigger = if outcome == IMPRESSION { Trigger::Impression(0) } else { Trigger::Itself };
-    feeds_of(catalog, &happening, trigger, at, &mut feeds);
+    feeds_of(catalog, &happening, trigger, &mut feeds);
     if !follows_order {
         return feeds;
     }
@@ -152,7 +148,7 @@ pub(super) fn feeds_of_occurrence(catalog: &TenantCatalog, occurrence: Occurrenc
 
 /// Returns the operation that records a decision, with the metric updates of its implied impressions.
 /// O(metrics · propositions).
-pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, mut take: Box<Take>, at: &Instant) -> ShardOp {
+pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, mut take: Box<Take>) -> ShardOp {
     let mut feeds = Vec::new();
     for (proposition, rank) in take.propositions.iter().zip(1..).filter(|(shown, _)| shown.implied_impression) {
         let shown = MetricEvent {
@@ -164,7 +160,7 @@ pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, mut take
             placement: Some(proposition.placement).filter(|placement| *placement != PlacementKey::NONE),
             properties: None,
         };
-        feeds_of(catalog, &shown, Trigger::Impression(rank), at, &mut feeds);
+        feeds_of(catalog, &shown, Trigger::Impression(rank), &mut feeds);
     }
     if !feeds.is_empty() {
         take.metrics = MetricUpdates { feeds, deleted: gone(catalog, profile) };
@@ -217,7 +213,7 @@ pub fn measure_event(
         properties: Some(&request.properties),
     };
     let mut feeds = Vec::new();
-    feeds_of(catalog, &happening, Trigger::Itself, at, &mut feeds);
+    feeds_of(catalog, &happening, Trigger::Itself, &mut feeds);
     if let Some(order) = &mut order {
         order.message.keep_details(catalog, &happening);
     }
@@ -242,15 +238,27 @@ impl EventBody {
         let read = properties.filter(|(name, _)| listening().any(|row| reads_property(&row.body, name)));
 
         let properties = read.map(|(name, value)| (name.clone(), value.clone())).collect();
-        EventBody { name: name.to_owned(), offer: event.offer, channel: event.channel, amount, properties }
+        EventBody {
+            name: name.to_owned(),
+            offer: event.offer,
+            category: event.category,
+            channel: event.channel,
+            amount,
+            properties,
+        }
     }
 }
 
 impl Message {
     /// Adds the parts of an event that metrics read.
     pub(super) fn keep_details(&mut self, catalog: &TenantCatalog, event: &MetricEvent<'_>) {
-        EventBody { offer: self.offer, channel: self.channel, properties: self.properties, .. } =
-            EventBody::of(catalog, event, self.amount);
+        EventBody {
+            offer: self.offer,
+            category: self.category,
+            channel: self.channel,
+            properties: self.properties,
+            ..
+        } = EventBody::of(catalog, event, self.amount);
         self.variant = xxh3_64(&encode(&(self.offer, self.channel, &self.properties)));
     }
 }
@@ -271,18 +279,18 @@ fn reads_property(metric: &BehavioralMetric, name: &str) -> bool {
         || metric.filters.as_ref().is_some_and(|filters| filters_by(filters, &is_property))
 }
 
-/// Returns each active metric with its value at `now`: one value, or one for each group that has counts.
+/// Returns each active metric with its value at the instant `at`: one value, or one for each group that has counts.
 pub fn values<'a>(
     catalog: &'a TenantCatalog,
     metrics: Option<&'a Metrics>,
-    now: Timestamp,
+    at: &'a Instant,
 ) -> impl Iterator<Item = (&'a BehavioralMetric, Vec<(&'a Group, Value)>)> {
     static WHOLE: Group = Group { offer: None, category: None, channel: None, property: None };
     let active = catalog.metrics().iter().filter(|row| row.body.status == Status::Active);
     active.map(move |row| {
         let of = |group: &'a Group| {
             let tally = metrics.and_then(|known| {
-                known.tally(row.key, row.body.generation, &GroupRef::of(group), now, row.body.rolling_ms())
+                known.tally(row.key, row.body.generation, &GroupRef::of(group), at.now, row.body.window_in(&at.frame))
             });
             (group, tally)
         };
@@ -307,13 +315,7 @@ pub(crate) fn gone(catalog: &TenantCatalog, profile: Option<&Profile>) -> Vec<Me
     gone
 }
 
-pub(super) fn feeds_of(
-    catalog: &TenantCatalog,
-    happening: &MetricEvent<'_>,
-    trigger: Trigger,
-    at: &Instant,
-    feeds: &mut Vec<Feed>,
-) {
+pub(super) fn feeds_of(catalog: &TenantCatalog, happening: &MetricEvent<'_>, trigger: Trigger, feeds: &mut Vec<Feed>) {
     for row in catalog.metrics().iter().filter(|row| row.body.is_counting()) {
         let metric = &row.body;
         let (listens, word) = match happening.what {
@@ -328,17 +330,27 @@ pub(super) fn feeds_of(
         else {
             continue;
         };
-        feeds.push(Feed::of(row, trigger, group, number, at));
+        feeds.push(Feed::of(row, trigger, group, number));
     }
 }
 
 impl BehavioralMetric {
-    /// Returns the window in which the metric keeps occurrences. `frame` gives the current day, week and month.
-    pub(super) fn kept_window(&self, frame: &CalendarFrame) -> Window {
-        match self.kept_ms() {
-            Some(ms) => Window::Rolling { ms },
-            None => cap_window(self.per, CapWindow::Calendar, frame),
-        }
+    /// Returns the window that the metric's readers see. `frame` gives the customer's current day, week and month.
+    pub fn window_in(&self, frame: &CalendarFrame) -> Window {
+        cap_window(self.per, effective_window(self.per, self.window), frame)
+    }
+
+    /// Returns the window in which the metric keeps occurrences. It holds the current calendar period of every time zone.
+    pub(super) fn kept_window(&self) -> Window {
+        let days = match (self.kept_ms(), self.per) {
+            (Some(ms), _) => return Window::Rolling { ms },
+            (None, CapPer::Lifetime | CapPer::Hours(_)) => return Window::Lifetime,
+            (None, CapPer::Day) => 1,
+            (None, CapPer::Week) => 7,
+            (None, CapPer::Month) => 31,
+        };
+        // A clock change can make a period up to two hours longer.
+        Window::Rolling { ms: days * DAY_MS + 2 * HOUR_MS }
     }
 }
 
@@ -349,10 +361,9 @@ impl Feed {
         trigger: Trigger,
         group: Group,
         number: Micros,
-        at: &Instant,
     ) -> Self {
         let metric = &row.body;
-        let window = metric.kept_window(&at.frame);
+        let window = metric.kept_window();
         let is_value = metric.aggregation != Aggregation::Count && metric.field == VALUE;
         Feed { trigger, metric: row.key, generation: metric.generation, group, number, is_value, window }
     }

@@ -15,7 +15,7 @@ use crate::model::settings::currency::Amount;
 use crate::primitives::counting::{Window, cap_window};
 use crate::profile::command::measuring::{EventKind, MetricEvent, feeds_of, metric_value};
 use crate::profile::command::planning::counted_event;
-use crate::profile::command::summary::Summary;
+use crate::profile::command::summary::{Exemptions, Summary};
 use crate::profile::command::{CountEvent, Counted};
 use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::{Claim, Order, OrderReport};
@@ -34,12 +34,16 @@ pub struct PastRequest<'a> {
     pub digest: u64,
     /// A hash of the fields that a correction can change; `None` if the record has no identity besides them.
     pub content: Option<u32>,
+    /// A hash of the customer id that the line names.
+    pub scope: u32,
     /// The export that wrote the line.
     pub export: Option<Export>,
     /// The place of the line in that export.
     pub position: Option<ExportPosition>,
     /// True if the line removes its record.
     pub is_deleted: bool,
+    /// True if the line has no record, but keeps those of earlier exports out, even of a profile that has none yet.
+    pub had_history: bool,
     /// The time of the record, or the start of `day` in the tenant's time zone.
     pub at: Timestamp,
     /// The date of a record that has no time of day.
@@ -48,9 +52,9 @@ pub struct PastRequest<'a> {
     pub order: Option<OrderReport>,
     /// The name of the outcome, or the type of the event.
     pub kind: EventKind<'a>,
-    /// The offer. Of the outcomes, only the impression of a deleted offer has none.
+    /// The offer. An outcome has none only if its offer was deleted.
     pub offer: Option<OfferKey>,
-    /// The offer's category at the time of the record; `None` for today's.
+    /// The offer's category at the time of the record; `None` for today's, unless the line has a `position`.
     pub category: Option<CategoryKey>,
     /// The creative that was shown.
     pub creative: Option<CreativeKey>,
@@ -77,6 +81,7 @@ pub struct PastRecords {
     pub records: Vec<PastRecord>,
     /// The age in milliseconds at which the tenant's impressions and outcomes are dropped.
     pub history_ms: i64,
+
     /// The outcome types that end an offer's fatigue.
     pub(crate) positive_outcomes: Vec<OutcomeKey>,
 }
@@ -87,6 +92,7 @@ impl PastRecords {
         let history_ms = catalog.quotas().history_ms();
         let positive = catalog.outcomes().iter().filter(|(_, outcome)| outcome.sentiment == Sentiment::Positive);
         let positive_outcomes = positive.map(|(_, outcome)| outcome.key).collect();
+
         PastRecords { tenant, customer, records: vec![record], history_ms, positive_outcomes }
     }
 
@@ -106,9 +112,11 @@ pub struct PastRecord {
     pub(crate) day: Option<Day>,
     pub(crate) digest: u64,
     pub(crate) content: Option<u32>,
+    pub(crate) scope: u32,
     pub(crate) export: Option<Export>,
     pub(crate) position: Option<ExportPosition>,
     pub(crate) is_deleted: bool,
+    pub(crate) had_history: bool,
     pub(crate) entry: PastEntry,
     /// The profile caps that count the record if it is in their window.
     pub(crate) caps: Vec<(CapKey, Window)>,
@@ -148,9 +156,11 @@ impl PastRecord {
         let PastRequest {
             digest,
             content,
+            scope,
             export,
             position,
             is_deleted,
+            had_history,
             at,
             day,
             kind,
@@ -164,7 +174,8 @@ impl PastRecord {
             order,
             withheld,
         } = request;
-        let category = category.or_else(|| catalog.category_of(offer?));
+        // An export names each category.
+        let category = category.or_else(|| catalog.category_of(offer.filter(|_| position.is_none())?));
         let mut entry = PastEntry::None;
         let mut claim = None;
         let mut caps = Vec::new();
@@ -200,7 +211,7 @@ impl PastRecord {
         let value = metric_value(amount, order.as_deref());
         let properties = Some(properties);
         let happening = MetricEvent { what: kind, value, offer, category, channel, placement, properties };
-        feeds_of(catalog, &happening, Trigger::Itself, now, &mut feeds);
+        feeds_of(catalog, &happening, Trigger::Itself, &mut feeds);
         if let Some(order) = &mut order {
             order.message.keep_details(catalog, &happening);
             order.message.variant = digest;
@@ -214,7 +225,28 @@ impl PastRecord {
         let latest = at.plus_ms(if day.is_some() { 2 * DAY_MS } else { 0 }).min(now.now);
         caps.retain(|(_, window)| may_contain(*window, latest, now.now));
         feeds.retain(|feed| may_contain(feed.window, latest, now.now));
-        PastRecord { digest, content, export, position, is_deleted, at, day, entry, caps, feeds, order, claim }
+        PastRecord {
+            digest,
+            content,
+            scope,
+            export,
+            position,
+            is_deleted,
+            had_history,
+            at,
+            day,
+            entry,
+            caps,
+            feeds,
+            order,
+            claim,
+        }
+    }
+
+    /// Keeps these caps and metrics from counting the record.
+    pub fn exempt(&mut self, exemptions: &Exemptions) {
+        self.caps.retain(|(cap, _)| exemptions.caps.iter().all(|(_, exempt)| exempt != cap));
+        self.feeds.retain(|feed| !exemptions.metrics.contains(&feed.metric));
     }
 
     /// Makes a record that counts nothing so far stand for `summary`. O(caps of the offer).
@@ -228,7 +260,7 @@ impl PastRecord {
             }
             Summary::Metric(metric, group, tally) => {
                 let row = catalog.metrics().get(metric).filter(|row| row.body.is_counting());
-                let feed = |number| Some(Feed::of(row?, Trigger::Itself, group.clone(), number, now));
+                let feed = |number| Some(Feed::of(row?, Trigger::Itself, group.clone(), number));
                 self.feeds = [tally.least, tally.most].into_iter().filter_map(feed).collect();
                 Total::Metric(tally)
             }
@@ -244,8 +276,7 @@ impl PastRecord {
     /// Moves the record's date and calendar windows to the customer's `calendar`, whose current periods are `frame`.
     pub fn move_to(&mut self, calendar: &Calendar, frame: &CalendarFrame) {
         self.at = self.day.map_or(self.at, |day| calendar.start_of(IsoDate::Day(day.date())));
-        let of_caps = self.caps.iter_mut().map(|(_, window)| window);
-        for window in of_caps.chain(self.feeds.iter_mut().map(|feed| &mut feed.window)) {
+        for (_, window) in &mut self.caps {
             if let Window::Calendar(span) = window {
                 *span = match span.until.since_ms(span.from) / DAY_MS {
                     ..4 => frame.day,

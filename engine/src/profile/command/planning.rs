@@ -6,6 +6,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::outcomes::{CONVERSION, IMPRESSION, REDEMPTION};
 use crate::catalog::tenant::TenantCatalog;
+use crate::collections::SortDyn;
 use crate::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OptOut, OutcomeKey, PlacementKey, TenantId,
 };
@@ -104,7 +105,7 @@ pub fn plan_respond(
     let mut inherited = Inherited::default();
     if let Some(profile) = profile {
         let known = order.as_ref().and_then(|order| profile.order(order.hash)).unwrap_or_default();
-        let arrived_at = known.received_at.unwrap_or(at.now);
+        let arrived_at = known.arrival(request.provenance.trust.into(), request.client_time.unwrap_or(at.now), at.now);
         request.withheld |= was_withheld(catalog, profile, (&request, &known), arrived_at);
         inherited = request.inherit_place(profile, order.is_some(), arrived_at);
     }
@@ -155,11 +156,9 @@ fn plan_caps(
         let count_on = counted_event(catalog, cap).filter(|event| events.contains(event))?;
         let mut account = take_account(escrow, cap, at);
 
-        if let (TakeAccount::Profile { limit, window }, Some(profile), true) =
-            (&mut account, profile, cap.is_backfilled)
+        if let TakeAccount::Profile { limit, window } = &mut account
+            && let Some((profile, backfill)) = profile.zip(Backfill::of(catalog, offer, cap))
         {
-            let CapDefinition { placement, return_on_refund, .. } = *cap;
-            let backfill = Backfill { cap: cap.cap, offer, placement, count_on, return_on_refund };
             *limit = limit.saturating_sub(backfill.uses(profile, *window, at.now));
         }
         Some(CapTake { cap: cap.cap, account, count_on, expires_at: at.now })
@@ -175,7 +174,7 @@ fn kept_caps(catalog: &TenantCatalog, offer: OfferKey) -> Vec<CapKey> {
 }
 
 /// An outcome or an implied impression, as far as caps and metrics select it.
-#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) struct Occurrence {
     pub(crate) shown: Dimensions,
     pub(crate) outcome: OutcomeKey,
@@ -205,8 +204,21 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Returns the plans that `catalog` has in place of the `assumed` ones that have changed, one for each occurrence.
+    pub fn renew_all(
+        assumed: &[Plan],
+        catalog: &TenantCatalog,
+        state: (Option<&Profile>, &dyn EscrowView),
+        at: &Instant,
+    ) -> Vec<Plan> {
+        let mut renewed = Vec::from_iter(assumed.iter().filter_map(|plan| plan.renewed(catalog, state, at)));
+        renewed.sort_dyn_by_key(|plan| plan.occurrence);
+        renewed.dedup_by_key(|plan| plan.occurrence);
+        renewed
+    }
+
     /// Returns the plan that `catalog` has for the same occurrence; `None` if it is this one. O(caps of the offer + metrics).
-    pub fn renewed(
+    fn renewed(
         &self,
         catalog: &TenantCatalog,
         state: (Option<&Profile>, &dyn EscrowView),
@@ -215,7 +227,7 @@ impl Plan {
         let occurrence = self.occurrence;
         let Dimensions { offer, placement, .. } = occurrence.shown;
         let caps = plan_caps(catalog, state, (offer, placement), &[occurrence.event()], at);
-        let feeds = feeds_of_occurrence(catalog, occurrence, at);
+        let feeds = feeds_of_occurrence(catalog, occurrence);
 
         let terms = |unit: &CapTake| (unit.cap, unit.account);
         let is_same = caps.iter().map(terms).eq(self.caps.iter().map(terms)) && feeds == self.feeds;
@@ -273,7 +285,7 @@ pub(crate) fn plan_conversion(
     let mut respond = plan_respond(catalog, profile, escrow, request, at);
     respond.counts.retain(|unit| unit.count_on != CountEvent::Impression);
     let conversion = Occurrence::new(respond.dimensions(), CONVERSION, value.map(|amount| amount.value));
-    respond.metrics.feeds = feeds_of_occurrence(catalog, Occurrence { follows_order: true, ..conversion }, at);
+    respond.metrics.feeds = feeds_of_occurrence(catalog, Occurrence { follows_order: true, ..conversion });
     Some(Candidate::new(&respond, respond.order.as_ref()?, Basis::Redemption(at.now), Trust::Key))
 }
 

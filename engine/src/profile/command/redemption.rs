@@ -78,6 +78,8 @@ pub enum Rejection {
     SoldOut,
     /// The order's redemption was refunded, so the order cannot use the code again.
     Refunded,
+    /// The order's redemption was erased with its customer, and cannot be refunded.
+    ErasedOrder,
 }
 
 /// A valid code for which the customer's shard lacks units. Other shards or the ledger may have them.

@@ -1,26 +1,31 @@
 //! Summaries: the part of a profile's counts that its records no longer explain (docs/adr/0079).
 //!
 //! A count outlasts a record that has aged or whose offer is gone. An export prints that remainder beside the records.
+//! A record may also be missing from a count, such as that of a later metric. An export then exempts it from that count.
+//! So an import of all lines has the exporter's counts.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+
+use bincode::Encode;
 
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::outcomes::{IMPRESSION, OPT_OUT};
 use crate::catalog::tenant::TenantCatalog;
 use crate::collections::SortDyn;
-use crate::keys::{CapKey, CreativeKey, MetricKey, Micros, OfferKey};
-use crate::model::metric::{BehavioralMetric, Dimension};
+use crate::keys::{CapKey, CategoryKey, CreativeKey, MetricKey, Micros, OfferKey, OutcomeKey};
 use crate::model::offer::CapScope;
-use crate::primitives::counting::{Window, cap_window};
+use crate::primitives::counting::{Window, cap_window, rolling_length};
 use crate::profile::command::measuring::{EventKind, MetricEvent, feeds_of, feeds_of_occurrence};
 use crate::profile::command::planning::{Occurrence, counted_event};
 use crate::profile::command::{CountEvent, Counted};
-use crate::profile::ledger::contribution::contribution;
-use crate::profile::ledger::facts::OrderFacts;
+use crate::profile::ledger::contribution::{Contribution, contribution};
+use crate::profile::ledger::event_log::EventBody;
+use crate::profile::ledger::facts::{Fact, OrderFacts, Source};
 use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::records::Dimensions;
 use crate::profile::state::backfill::Backfill;
-use crate::profile::state::metrics::{Feed, Group, GroupRef, Kept, Series, Tally, Trigger};
+use crate::profile::state::metrics::{Feed, Group, Kept, Series, Tally, Trigger};
 use crate::profile::state::view::Instant;
 use crate::profile::state::{CapUse, InteractionHistory, OutcomeRecord, Profile, Used};
 use crate::time::Timestamp;
@@ -35,6 +40,28 @@ pub enum Summary {
     CapUses(OfferKey, CapKey, u32),
     /// Occurrences in one group of a metric. A rolling metric has a summary for each occurrence.
     Metric(MetricKey, Group, Tally),
+}
+
+impl Summary {
+    /// Returns what the summary counts, without its numbers.
+    pub fn subject(&self) -> impl Encode {
+        match self {
+            Summary::Impressions(counted, _) => (Some(*counted), None, None),
+            Summary::CapUses(_, cap, _) => (None, Some(*cap), None),
+            Summary::Metric(metric, group, _) => (None, None, Some((*metric, group))),
+        }
+    }
+
+    /// Returns true if the summary is one record of a rolling window. Several of those can have one time.
+    pub fn is_single(&self, catalog: &TenantCatalog) -> bool {
+        match self {
+            Summary::Impressions(..) => false,
+            Summary::CapUses(offer, key, _) => {
+                catalog.caps(*offer).iter().any(|cap| cap.cap == *key && rolling_length(cap.per, cap.window).is_some())
+            }
+            Summary::Metric(key, ..) => catalog.metrics().get(*key).is_some_and(|row| row.body.rolling_ms().is_some()),
+        }
+    }
 }
 
 /// The offer of each profile cap in a catalog.
@@ -60,51 +87,74 @@ impl OutcomeRecord {
     }
 }
 
-/// Returns the counts that an import of the profile's records would lack, each with a time in its window.
-/// `at` has the customer's calendar. O(records · metrics).
-pub fn summaries(
-    (catalog, owners): (&TenantCatalog, &CapOwners),
-    profile: &Profile,
-    at: &Instant,
-) -> Vec<(Timestamp, Summary)> {
-    let Some(history) = profile.interactions.as_deref() else { return Vec::new() };
-    let exported = Exported::of(catalog, profile, history, at);
-
-    let older = history.older.iter();
-    let mut summaries =
-        Vec::from_iter(older.map(|&(counted, count)| (history.older_until, Summary::Impressions(counted, count))));
-
-    // A cap that was added later counts old impressions without a counter of its own.
-    let of_counters = history.cap_uses.iter().filter_map(|uses| owners.0.get(&uses.cap).copied());
-    let of_impressions = history.older.iter().filter_map(|(counted, _)| match counted {
-        Counted::Offer(offer) => Some(*offer),
-        Counted::All | Counted::Creative(_) | Counted::Category(_) | Counted::Channel(_) | Counted::Placement(_) => {
-            None
-        }
-    });
-    for offer in of_counters.chain(of_impressions).collect::<BTreeSet<_>>() {
-        for cap in catalog.caps(offer).iter().filter(|cap| cap.scope == CapScope::Profile) {
-            let missing = exported.missing_uses(offer, cap).into_iter();
-            summaries.extend(missing.map(|(at, count)| (at, Summary::CapUses(offer, cap.cap, count))));
-        }
-    }
-
-    for of_metric in history.metrics.series().chunk_by(|one, next| one.metric == next.metric) {
-        let mut regrouped = exported.regrouped(&of_metric[0]);
-        for series in of_metric {
-            for (at, tally) in exported.missing_occurrences(series) {
-                match regrouped.checked_sub(tally.count) {
-                    Some(rest) => regrouped = rest,
-                    None => summaries.push((at, Summary::Metric(series.metric, series.group.clone(), tally))),
-                }
-            }
-        }
-    }
-    summaries
+/// A record of a profile, by its place in its list. An order's hash comes with a place in [`OrderFacts::for_export`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "the variants name the lists")]
+pub enum RecordId {
+    Impression(usize),
+    Outcome(usize),
+    Event(usize),
+    Order(u64, usize),
 }
 
-/// The numbers that the records give each series of a metric, with their times.
-type Occurrences = BTreeMap<(MetricKey, u32, Group), Vec<(Timestamp, Micros)>>;
+/// The profile caps and the metrics that select a record, but must not count it.
+#[derive(Clone, Debug, Default)]
+pub struct Exemptions {
+    /// The caps, each with its offer.
+    pub caps: BTreeSet<(OfferKey, CapKey)>,
+    /// The metrics.
+    pub metrics: BTreeSet<MetricKey>,
+}
+
+/// The differences between a profile's counts and those that an import would derive from its records alone.
+#[derive(Debug, Default)]
+pub struct Reconciliation {
+    /// The counts that no record explains, each with a time in its window.
+    pub summaries: Vec<(Timestamp, Summary)>,
+    /// The records that some count lacks.
+    pub exemptions: BTreeMap<RecordId, Exemptions>,
+}
+
+impl Reconciliation {
+    /// Compares the counts of a profile with its records. `at` has the customer's calendar. O(records · metrics).
+    pub fn of((catalog, owners): (&TenantCatalog, &CapOwners), profile: &Profile, at: &Instant) -> Self {
+        let empty = InteractionHistory::default();
+        let history = profile.interactions.as_deref().unwrap_or(&empty);
+        let mut exported = Exported::of(catalog, profile, history, at);
+
+        let mut offers = BTreeSet::from_iter(exported.outcomes.keys().copied());
+        offers.extend(history.cap_uses.iter().filter_map(|uses| owners.0.get(&uses.cap)));
+        for &(counted, count) in &history.older {
+            exported.found.summaries.push((history.older_until, Summary::Impressions(counted, count)));
+            // A cap that was added later counts old impressions without a counter of its own.
+            if let Counted::Offer(offer) = counted {
+                offers.insert(offer);
+            }
+        }
+        for offer in offers {
+            for cap in catalog.caps(offer).iter().filter(|cap| cap.scope == CapScope::Profile) {
+                exported.reconcile_cap(offer, cap);
+            }
+        }
+
+        history.metrics.series().iter().for_each(|series| exported.reconcile_series(series));
+        for ((metric, ..), unknown) in std::mem::take(&mut exported.occurrences) {
+            exported.exempt_from_metric(metric, &unknown);
+        }
+        exported.found
+    }
+}
+
+/// A number that an import will add to a series of a metric.
+#[derive(Clone, Copy)]
+struct Listed {
+    at: Timestamp,
+    number: Micros,
+    record: RecordId,
+}
+
+/// A metric, the version of its definition, and a group.
+type SeriesKey = (MetricKey, u32, Group);
 
 /// The counts that an import will derive from the exported records of one profile.
 struct Exported<'a> {
@@ -113,16 +163,13 @@ struct Exported<'a> {
     history: &'a InteractionHistory,
     at: &'a Instant,
     /// The impressions and the outcomes of each offer.
-    outcomes: BTreeMap<OfferKey, Vec<OutcomeRecord>>,
-    occurrences: Occurrences,
-    /// The occurrences that no tally has settled, other than those of orders. A receipt outlasts its record.
-    unsettled: Occurrences,
-}
-
-fn note(occurrences: &mut Occurrences, feeds: impl IntoIterator<Item = (Feed, Timestamp)>) {
-    for (feed, at) in feeds {
-        occurrences.entry((feed.metric, feed.generation, feed.group)).or_default().push((at, feed.number));
-    }
+    outcomes: BTreeMap<OfferKey, Vec<(OutcomeRecord, RecordId)>>,
+    occurrences: BTreeMap<SeriesKey, Vec<Listed>>,
+    /// The numbers that no tally has settled, other than those of orders. A receipt outlasts its record.
+    unsettled: BTreeMap<SeriesKey, Vec<Micros>>,
+    /// The number of lines of each order.
+    lines: BTreeMap<u64, usize>,
+    found: Reconciliation,
 }
 
 impl<'a> Exported<'a> {
@@ -133,72 +180,135 @@ impl<'a> Exported<'a> {
             history,
             at,
             outcomes: BTreeMap::new(),
-            occurrences: Occurrences::new(),
-            unsettled: Occurrences::new(),
+            occurrences: BTreeMap::new(),
+            unsettled: BTreeMap::new(),
+            lines: BTreeMap::new(),
+            found: Reconciliation::default(),
         };
+
         let recent = history.offers.outcomes().iter().chain(history.offers.withheld());
-        note(
-            &mut exported.unsettled,
-            history.past_records.occurrences().chain(recent.flat_map(OutcomeFact::occurrences)),
-        );
-
-        for (seen, value) in profile.exposures.iter().zip(history.values_of(&profile.exposures)) {
-            exported.add_outcome(OutcomeRecord::new(seen.at(), (*seen).into(), IMPRESSION), value);
-        }
-        for outcome in history.outcomes.iter().filter(|outcome| outcome.is_exported()) {
-            exported.add_outcome(*outcome, outcome.value.map(|amount| amount.value));
-        }
-        for order in history.orders.iter() {
-            exported.add_order(order);
+        for (feed, _) in history.receipts.occurrences().chain(recent.flat_map(OutcomeFact::occurrences)) {
+            exported.unsettled.entry((feed.metric, feed.generation, feed.group)).or_default().push(feed.number);
         }
 
-        for event in history.events.iter() {
-            let properties: Members = event.body.properties.into_iter().collect();
-            let offer = event.body.offer.filter(|offer| catalog.offers().get(*offer).is_some());
-            let happening = MetricEvent {
-                what: EventKind::Event(&event.body.name),
-                value: event.body.amount.map(|amount| amount.value),
-                offer,
-                category: offer.and_then(|offer| catalog.category_of(offer)),
-                channel: event.body.channel,
-                placement: None,
-                properties: Some(&properties),
-            };
-
-            let mut feeds = Vec::new();
-            feeds_of(catalog, &happening, Trigger::Itself, at, &mut feeds);
-            note(&mut exported.occurrences, feeds.into_iter().map(|feed| (feed, event.at)));
+        for (index, (seen, value)) in profile.exposures.iter().zip(history.values_of(&profile.exposures)).enumerate() {
+            let impression = OutcomeRecord::new(seen.at(), (*seen).into(), IMPRESSION);
+            exported.add_outcome(RecordId::Impression(index), impression, value);
         }
+        for (index, outcome) in history.outcomes.iter().enumerate().filter(|(_, outcome)| outcome.is_exported()) {
+            exported.add_outcome(RecordId::Outcome(index), *outcome, outcome.value.map(|amount| amount.value));
+        }
+        for (index, event) in history.events.iter().enumerate() {
+            let feeds = exported.feeds_of_event(&event.body, event.body.amount.map(|amount| amount.value));
+            exported.list(RecordId::Event(index), feeds.into_iter().map(|feed| (feed, event.at)));
+        }
+        history.orders.iter().for_each(|order| exported.add_order(&order));
         exported
     }
 
-    fn add_outcome(&mut self, outcome: OutcomeRecord, value: Option<Micros>) {
+    fn list(&mut self, record: RecordId, feeds: impl IntoIterator<Item = (Feed, Timestamp)>) {
+        for (feed, at) in feeds.into_iter().filter(|(feed, at)| feed.window.contains(*at, self.at.now)) {
+            let listed = Listed { at, number: feed.number, record };
+            self.occurrences.entry((feed.metric, feed.generation, feed.group)).or_default().push(listed);
+        }
+    }
+
+    /// Returns a record's category, unless it was deleted.
+    fn category(&self, stored: Option<CategoryKey>) -> Option<CategoryKey> {
+        stored.filter(|key| self.catalog.categories().get(*key).is_some())
+    }
+
+    fn has_offer(&self, offer: OfferKey) -> bool {
+        self.catalog.offers().get(offer).is_some()
+    }
+
+    fn feeds_of_event(&self, event: &EventBody, value: Option<Micros>) -> Vec<Feed> {
+        let properties: Members = event.properties.iter().cloned().collect();
+        let happening = MetricEvent {
+            what: EventKind::Event(&event.name),
+            value,
+            offer: event.offer.filter(|offer| self.has_offer(*offer)),
+            category: self.category(event.category),
+            channel: event.channel,
+            placement: None,
+            properties: Some(&properties),
+        };
+
+        let mut feeds = Vec::new();
+        feeds_of(self.catalog, &happening, Trigger::Itself, &mut feeds);
+        feeds
+    }
+
+    fn feeds_of_outcome(&self, shown: Dimensions, outcome: OutcomeKey, value: Option<Micros>) -> Vec<Feed> {
+        let shown = Dimensions { category: self.category(shown.category), ..shown };
+        feeds_of_occurrence(self.catalog, Occurrence::new(shown, outcome, value))
+    }
+
+    fn add_outcome(&mut self, record: RecordId, outcome: OutcomeRecord, value: Option<Micros>) {
         let OutcomeRecord { offer, category, channel, placement, .. } = outcome;
-        if outcome.outcome != IMPRESSION && self.catalog.offers().get(offer).is_none() {
+        if outcome.outcome != IMPRESSION && !self.has_offer(offer) {
             return;
         }
 
-        let category = category.filter(|key| self.catalog.categories().get(*key).is_some());
-        let category = category.or_else(|| self.catalog.category_of(offer));
         let shown = Dimensions { offer, category, creative: CreativeKey::NONE, channel, placement };
-        let feeds = feeds_of_occurrence(self.catalog, Occurrence::new(shown, outcome.outcome, value), self.at);
-        note(&mut self.occurrences, feeds.into_iter().map(|feed| (feed, outcome.at)));
-        self.outcomes.entry(outcome.offer).or_default().push(outcome);
+        let feeds = self.feeds_of_outcome(shown, outcome.outcome, value);
+        self.list(record, feeds.into_iter().map(|feed| (feed, outcome.at)));
+        self.outcomes.entry(offer).or_default().push((outcome, record));
     }
 
-    fn add_order(&mut self, mut order: OrderFacts) {
-        // The outcome of a deleted offer is exported as an event, which the outcome's metrics do not select.
-        for fact in &mut order.facts {
-            if fact.claim.is_some_and(|claim| self.catalog.offers().get(claim.shown.offer).is_none()) {
-                fact.feeds.clear();
-            }
+    /// Lists what the order counts, as far as an import derives the same from its lines.
+    fn add_order(&mut self, order: &OrderFacts) {
+        let now = self.at.now;
+        let is_recent = |(feed, at): &(Feed, Timestamp)| feed.window.contains(*at, now);
+        let Contribution { mut metrics, outcomes, .. } = contribution(order);
+        metrics.retain(is_recent);
+
+        let mut imported = OrderFacts { facts: order.for_export(), ..order.clone() };
+        for (line, fact) in imported.facts.iter_mut().enumerate() {
+            self.import_fact(RecordId::Order(order.hash, line), fact, &metrics);
+        }
+        let mut derived = contribution(&imported).metrics;
+        derived.retain(is_recent);
+
+        let record = RecordId::Order(order.hash, 0);
+        self.lines.insert(order.hash, imported.facts.len());
+        let differing = BTreeSet::from_iter(
+            derived
+                .iter()
+                .filter(|own| !metrics.iter().any(|known| is_same_number(own, known)))
+                .map(|(feed, _)| feed.metric),
+        );
+        if !differing.is_empty() {
+            self.exempt(record, |from| from.metrics.extend(&differing));
         }
 
-        let counts = contribution(&order);
-        note(&mut self.occurrences, counts.metrics);
-        for outcome in counts.outcomes {
-            self.outcomes.entry(outcome.offer).or_default().push(outcome);
+        self.list(record, derived.into_iter().filter(|(feed, _)| !differing.contains(&feed.metric)));
+        for outcome in outcomes {
+            self.outcomes.entry(outcome.offer).or_default().push((outcome, record));
         }
+    }
+
+    /// Turns a fact into the one that an import makes of its line. The line is exempt from the metrics that have not selected
+    /// the fact, or that have `counted` the order for a later and more trusted report.
+    fn import_fact(&mut self, record: RecordId, fact: &mut Fact, counted: &[(Feed, Timestamp)]) {
+        let value = fact.message.amount.map(|amount| amount.value).or(fact.refund_id().map(|_| Micros(0)));
+        let mut feeds = match fact.claim {
+            Some(claim) => self.feeds_of_outcome(claim.shown, claim.outcome, value),
+            None => self.feeds_of_event(&fact.event(), value),
+        };
+        feeds.retain(|feed| feed.window.contains(fact.at, self.at.now));
+
+        let has_counted = |feed: &Feed| {
+            let is_outranked = |(known, at): &(Feed, Timestamp)| known.series() == feed.series() && fact.at < *at;
+            fact.feeds.iter().any(|own| own.series() == feed.series())
+                && (fact.refund_id().is_some() || !counted.iter().any(is_outranked))
+        };
+        for feed in feeds.extract_if(.., |feed| !has_counted(feed)) {
+            self.found.exemptions.entry(record).or_default().metrics.insert(feed.metric);
+        }
+
+        fact.source = Source::Import;
+        fact.feeds = feeds;
     }
 
     /// Returns the time of a summary in a window. It is old, so that a file of only the newer lines leaves it out.
@@ -211,93 +321,155 @@ impl<'a> Exported<'a> {
         }
     }
 
-    /// Returns the times and the numbers of a cap's uses that have no record.
-    fn missing_uses(&self, offer: OfferKey, cap: &CapDefinition) -> Vec<(Timestamp, u32)> {
+    /// Summarizes the uses of a cap that have no record, and exempts the records that the cap has not counted.
+    fn reconcile_cap(&mut self, offer: OfferKey, cap: &CapDefinition) {
         let now = self.at.now;
-        let Some(count_on) = counted_event(self.catalog, cap) else { return Vec::new() };
+        let Some(count_on) = counted_event(self.catalog, cap) else { return };
         let window = cap_window(cap.per, cap.window, &self.at.frame);
+        let backfill = Backfill::of(self.catalog, offer, cap).filter(Backfill::reads_history);
 
         // An import takes each impression for a decision too.
         let counted = if let CountEvent::Outcome(outcome) = count_on { outcome } else { IMPRESSION };
-        let is_counted = |record: &&OutcomeRecord| {
-            record.outcome == counted
-                && cap.placement.is_none_or(|only| only == record.placement)
-                && !record.withheld
-                && !(record.refunded && cap.return_on_refund)
-                && window.contains(record.at, now)
+        let is_counted = |(outcome, _): &&(OutcomeRecord, RecordId)| {
+            outcome.outcome == counted
+                && cap.placement.is_none_or(|only| only == outcome.placement)
+                && !outcome.withheld
+                && !(outcome.refunded && cap.return_on_refund)
+                && window.contains(outcome.at, now)
         };
-        let listed = self.outcomes.get(&offer).into_iter().flatten().filter(is_counted).map(|record| record.at);
+        let listed = self.outcomes.get(&offer).into_iter().flatten().filter(is_counted);
+        let mut listed = Vec::from_iter(listed.map(|(outcome, record)| (outcome.at, *record)));
+        listed.sort_dyn_by_key(|listed| *listed);
 
+        let mut missing = Vec::new();
         if let [CapUse { used: Used::Rolling(times), .. }, ..] = self.history.cap_uses.of(cap.cap) {
             let recent = times.iter().copied().filter(|at| window.contains(*at, now));
-            return unmatched(recent, listed.collect()).into_iter().map(|at| (at, 1)).collect();
+            missing.extend(match_uses(recent, &mut listed).into_iter().map(|at| (at, 1)));
+            listed.retain(|_| backfill.is_none());
+        } else {
+            // The totals of old impressions all have one time, which is right only for a lifetime.
+            let confirmed = self.profile.cap_confirmed(cap.cap, window, now);
+            let total = backfill.map_or(confirmed, |backfill| backfill.total(self.profile, window, now));
+            let used = if window == Window::Lifetime || count_on == CountEvent::Decision { total } else { confirmed };
+            let unlisted = u32::try_from(used.saturating_sub(listed.len() as u64)).unwrap_or(u32::MAX);
+            missing.extend((unlisted > 0).then_some((self.start_of(window), unlisted)));
+            listed.truncate(listed.len().saturating_sub(total as usize));
         }
 
-        let CapDefinition { placement, return_on_refund, .. } = *cap;
-        let backfill = Backfill { cap: cap.cap, offer, placement, count_on, return_on_refund };
-        let used = match cap.is_backfilled && window == Window::Lifetime {
-            true => backfill.total(self.profile, window, now),
-            false => self.profile.cap_confirmed(cap.cap, window, now),
+        self.found
+            .summaries
+            .extend(missing.into_iter().map(|(at, count)| (at, Summary::CapUses(offer, cap.cap, count))));
+        for (_, record) in listed {
+            self.exempt(record, |from| _ = from.caps.insert((offer, cap.cap)));
+        }
+    }
+
+    /// Changes the exemptions of a record, or of all lines of its order.
+    fn exempt(&mut self, record: RecordId, change: impl Fn(&mut Exemptions)) {
+        let records = match record {
+            RecordId::Order(hash, _) => Vec::from_iter((0..self.lines[&hash]).map(|line| RecordId::Order(hash, line))),
+            RecordId::Impression(_) | RecordId::Outcome(_) | RecordId::Event(_) => vec![record],
         };
-
-        let missing = u32::try_from(used.saturating_sub(listed.count() as u64)).unwrap_or(u32::MAX);
-        Vec::from_iter((missing > 0).then_some((self.start_of(window), missing)))
+        records.into_iter().for_each(|record| change(self.found.exemptions.entry(record).or_default()));
     }
 
-    /// Returns the metric of a series and the window in which it keeps occurrences; `None` if nothing reads the series.
-    fn metric_of(&self, series: &Series) -> Option<(&'a BehavioralMetric, Window)> {
-        let metric = &self.catalog.metrics().get(series.metric)?.body;
-        let is_current = metric.is_counting() && metric.generation == series.generation;
-        is_current.then(|| (metric, metric.kept_window(&self.at.frame)))
+    fn exempt_from_metric(&mut self, metric: MetricKey, surplus: &[Listed]) {
+        surplus.iter().for_each(|listed| self.exempt(listed.record, |from| _ = from.metrics.insert(metric)));
     }
 
-    /// Returns the number of occurrences that an import puts into another group of the series' metric. An event keeps no
-    /// category, and an impression has that of its offer's latest one. A summary would count them a second time.
-    fn regrouped(&self, series: &Series) -> u64 {
-        let by_category = self.metric_of(series).filter(|(metric, _)| metric.group_by.contains(&Dimension::Category));
-        let Some((_, window)) = by_category else { return 0 };
-        let now = self.at.now;
-
-        let of_metric = self.occurrences.iter().filter(|((metric, ..), _)| *metric == series.metric);
-        let surplus = of_metric.map(|((metric, generation, group), listed)| {
-            let stored = self.history.metrics.tally(*metric, *generation, &GroupRef::of(group), now, None);
-            let listed = listed.iter().filter(|(at, _)| window.contains(*at, now)).count() as u64;
-            listed.saturating_sub(stored.map_or(0, |tally| tally.count))
-        });
-        surplus.sum()
-    }
-
-    /// Returns the times and the tallies of a series' occurrences that have no record.
-    fn missing_occurrences(&self, series: &Series) -> Vec<(Timestamp, Tally)> {
-        let now = self.at.now;
-        let Some((_, window)) = self.metric_of(series) else { return Vec::new() };
+    /// Summarizes the numbers of a series that have no record, and exempts the records that the series has not counted.
+    fn reconcile_series(&mut self, series: &Series) {
+        let metric = self.catalog.metrics().get(series.metric).map(|row| &row.body);
+        let Some(metric) = metric.filter(|metric| metric.is_counting() && metric.generation == series.generation)
+        else {
+            return;
+        };
+        let window = metric.kept_window();
 
         let key = (series.metric, series.generation, series.group.clone());
-        let listed = self.occurrences.get(&key).map_or(&[][..], Vec::as_slice);
-        let total = match &series.kept {
-            Kept::Period(span, _) if span.until <= now => return Vec::new(),
-            Kept::Ever(total) | Kept::Period(_, total) => total,
-            Kept::Rolling(ms, stored) => {
-                let is_recent = |(at, _): &(Timestamp, Micros)| now.since_ms(*at) < *ms;
-                let missing = unmatched(stored.iter().filter(is_recent), listed.to_vec());
-                return missing.into_iter().map(|(at, number)| (at, Tally::of(number))).collect();
+        let mut listed = self.occurrences.remove(&key).unwrap_or_default();
+        let missing = match &series.kept {
+            Kept::Recent(recent) => {
+                match_numbers(recent.tallies().filter(|(at, _)| window.contains(*at, self.at.now)), &mut listed)
+            }
+            Kept::Ever(total) => {
+                let numbers = take_fitting(total, &mut listed);
+                let rest = remainder(total, &numbers, self.unsettled.get(&key).map_or(&[], Vec::as_slice));
+                Vec::from_iter(rest.map(|tally| (self.start_of(window), tally)))
             }
         };
 
-        let numbers_in_window = |occurrences: &[(Timestamp, Micros)]| -> Vec<Micros> {
-            occurrences.iter().filter(|(at, _)| window.contains(*at, now)).map(|(_, number)| *number).collect()
-        };
-        let unsettled = numbers_in_window(self.unsettled.get(&key).map_or(&[], Vec::as_slice));
-        Vec::from_iter(
-            remainder(total, &numbers_in_window(listed), &unsettled).map(|tally| (self.start_of(window), tally)),
-        )
+        self.exempt_from_metric(series.metric, &listed);
+        let summary = |(at, tally)| (at, Summary::Metric(series.metric, series.group.clone(), tally));
+        self.found.summaries.extend(missing.into_iter().map(summary));
     }
+}
+
+fn is_same_number((feed, at): &(Feed, Timestamp), (other, other_at): &(Feed, Timestamp)) -> bool {
+    (feed.series(), feed.number, at) == (other.series(), other.number, other_at)
+}
+
+/// Removes from `listed` the most numbers that can be part of `total`, and returns them. Orders come first, because their
+/// facts show that they count. Of the other records, a metric is most likely to lack the oldest.
+fn take_fitting(total: &Tally, listed: &mut Vec<Listed>) -> Vec<Micros> {
+    listed.sort_dyn_by_key(|listed| (!matches!(listed.record, RecordId::Order(..)), Reverse(listed.at)));
+    let is_in_range = |listed: &mut Listed| (total.least..=total.most).contains(&listed.number);
+    let mut fitting = Vec::from_iter(listed.extract_if(.., is_in_range).take(total.count as usize));
+
+    // If these are not the numbers that the metric has counted, a summary must have room for the difference and both extremes.
+    let tally = fitting.iter().map(|listed| Tally::of(listed.number)).reduce(Tally::with);
+    if tally != Some(Tally { settled: None, ..*total }) && !tally.is_some_and(|tally| leaves_one_number(total, tally)) {
+        let room = (total.count as usize).saturating_sub(2);
+        listed.extend(fitting.drain(room.min(fitting.len())..));
+    }
+    fitting.into_iter().map(|listed| listed.number).collect()
+}
+
+/// Returns true if one further number turns `part` into `total`.
+fn leaves_one_number(total: &Tally, part: Tally) -> bool {
+    let number = i64::try_from(total.sum - part.sum).map(Micros);
+    number.is_ok_and(|number| part.with(Tally::of(number)) == Tally { settled: None, ..*total })
+}
+
+/// Removes the equal numbers from `listed` and `stored`, and returns the rest of `stored`.
+fn match_numbers(
+    stored: impl Iterator<Item = (Timestamp, Tally)>,
+    listed: &mut Vec<Listed>,
+) -> Vec<(Timestamp, Tally)> {
+    let mut alike = BTreeMap::<_, Vec<Listed>>::new();
+    listed.drain(..).for_each(|one| alike.entry((one.at, one.number)).or_default().push(one));
+
+    let is_unlisted = |(at, tally): &(Timestamp, Tally)| {
+        tally.count > 1 || alike.get_mut(&(*at, tally.least)).and_then(Vec::pop).is_none()
+    };
+    let missing = stored.filter(is_unlisted).collect();
+    listed.extend(alike.into_values().flatten());
+    missing
+}
+
+/// Lets each `listed` record take the latest use up to its time, and removes those that find one. Returns the other uses.
+/// Both lists must be sorted.
+fn match_uses(uses: impl Iterator<Item = Timestamp>, listed: &mut Vec<(Timestamp, RecordId)>) -> Vec<Timestamp> {
+    let mut uses = uses.peekable();
+    let mut remaining = Vec::new();
+    listed.retain(|(at, _)| {
+        remaining.extend(std::iter::from_fn(|| uses.next_if(|used| used <= at)));
+        remaining.pop().is_none()
+    });
+    remaining.extend(uses);
+    remaining
 }
 
 /// Returns what `total` has beside the `listed` numbers; `None` if it has no more than those.
 fn remainder(total: &Tally, listed: &[Micros], unsettled: &[Micros]) -> Option<Tally> {
     let count = total.count.checked_sub(listed.len() as u64).filter(|count| *count > 0)?;
     let sum = listed.iter().fold(total.sum, |sum, number| sum.saturating_sub(number.0.into()));
+
+    if count == 1
+        && let Ok(number) = i64::try_from(sum)
+    {
+        return Some(Tally::of(Micros(number)));
+    }
 
     // A listed extreme may be that of an order, which a refund can still change.
     let settled = total.settled.into_iter().flat_map(|(least, most)| [least, most]);
@@ -307,19 +479,4 @@ fn remainder(total: &Tally, listed: &[Micros], unsettled: &[Micros]) -> Option<T
     let least = fixed.clone().min().unwrap_or(total.least);
     let most = fixed.max().unwrap_or(total.most);
     Some(Tally { count, sum, least, most, settled: None })
-}
-
-/// Returns the sorted `stored` items that remain once each `listed` item has taken the latest one up to itself.
-fn unmatched<T: Ord + Copy>(stored: impl Iterator<Item = T>, mut listed: Vec<T>) -> Vec<T> {
-    listed.sort_dyn_by_key(|item| *item);
-    let mut stored = stored.peekable();
-    let mut remaining = Vec::new();
-
-    for item in listed {
-        remaining.extend(std::iter::from_fn(|| stored.next_if(|known| *known <= item)));
-        remaining.pop();
-    }
-
-    remaining.extend(stored);
-    remaining
 }

@@ -7,15 +7,16 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::outcomes::CONVERSION;
 use crate::collections::SortDyn;
-use crate::keys::{Micros, OutcomeKey};
+use crate::keys::{Micros, OutcomeKey, PlacementKey};
 use crate::limits::PAGE_ORDERS_PER_DAY;
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::{Amount, Currency};
-use crate::profile::ledger::facts::{Basis, Claim, Fact, OrderFacts, RefundId, Source, largest};
+use crate::profile::ledger::facts::{Basis, Claim, Fact, OrderFacts, Source, largest};
+use crate::profile::ledger::refunds::{Refund, distinct};
 use crate::profile::records::Origin;
 use crate::profile::state::OutcomeRecord;
 use crate::profile::state::metrics::Feed;
-use crate::profile::tallies::experiments::{EVERY_OFFER, ExperimentId, PackedOrigin, Reaction};
+use crate::profile::tallies::experiments::{EVERY_OFFER, ExperimentId, Reaction};
 use crate::time::Timestamp;
 
 /// The reason why a report or a refund does not fit the customer's orders.
@@ -49,6 +50,12 @@ pub enum OrderError {
          send it with that customer's id"
     )]
     Moved,
+    /// The call would change the counts of an order whose facts were erased with its customer.
+    #[error(
+        "names an order that was erased with its customer, and can no longer be refunded or corrected; \
+         do not send this call again"
+    )]
+    Erased,
 }
 
 /// The counts of one order.
@@ -71,7 +78,7 @@ pub(crate) struct Contribution {
 }
 
 /// An outcome or a refund in the reports of one offer.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Line {
     pub(crate) claim: Claim,
     /// The number of the refund, from 1; 0 for the outcome itself.
@@ -93,6 +100,8 @@ pub struct Balance<'a> {
     stands: bool,
     /// The refunds that have lowered or canceled the order, oldest first.
     pub(crate) deductions: Vec<Deduction<'a>>,
+    /// The refunds that fit the order, also those that found nothing left.
+    refunds: Vec<Refund<'a>>,
 }
 
 /// The effect of one refund.
@@ -133,6 +142,13 @@ impl OrderFacts {
         report
     }
 
+    /// Returns the `refundId` and the amount of each refund that reports count, oldest first.
+    pub(crate) fn counted_refunds(&self) -> Vec<(Option<&str>, Micros)> {
+        let live = Balance::of(self.facts.iter().filter(|fact| fact.is_live()));
+        let counted = live.refunds.iter().filter(|refund| live.counts(refund.reports[0]));
+        counted.map(|refund| (refund.given_id(), refund.amount)).collect()
+    }
+
     /// Returns the reports and refunds from which an import, which trusts all of its lines alike, gets the same counts.
     pub fn for_export(&self) -> Vec<Fact> {
         // An imported refund would undo the redemptions of all merged profiles.
@@ -151,6 +167,7 @@ impl OrderFacts {
                 }
             })
         };
+
         let is_ignored = |fact: &Fact| {
             fact.refund_id().is_some() && (balance.rejects(fact) || fact.source.is_page() && balance.reports.is_empty())
         };
@@ -199,9 +216,23 @@ pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
 }
 
 impl Fact {
-    /// Returns true for a refund that only its message's key identifies.
-    fn lacks_refund_id(&self) -> bool {
-        matches!(self.message.refund, Some(RefundId::Key(_)))
+    /// Returns true if the two reports name different offers, places or values of a property.
+    fn contradicts(&self, other: &Fact) -> bool {
+        fn differ<T: PartialEq>(own: Option<T>, other: Option<T>) -> bool {
+            own.zip(other).is_some_and(|(own, other)| own != other)
+        }
+
+        let [own, rival] = [self, other].map(Fact::event);
+        let placement =
+            |of: &Fact| of.claim.map(|claim| claim.shown.placement).filter(|key| *key != PlacementKey::NONE);
+
+        let other_value = |name| rival.properties.iter().find(|(known, _)| known == name).map(|(_, value)| value);
+
+        differ(own.offer, rival.offer)
+            || differ(own.channel, rival.channel)
+            || differ(placement(self), placement(other))
+            || differ(own.category, rival.category)
+            || own.properties.iter().any(|(name, value)| differ(Some(value), other_value(name)))
     }
 }
 
@@ -263,64 +294,40 @@ impl<'a> Balance<'a> {
         let amount = trusted_amount(purchases).or_else(|| trusted_amount(reports.iter().copied()));
 
         let left = amount.unwrap_or_default().original;
-        let mut balance = Balance { stands: !reports.is_empty(), reports, amount, left, deductions: Vec::new() };
+        let mut balance =
+            Balance { stands: !reports.is_empty(), reports, amount, left, deductions: Vec::new(), refunds: Vec::new() };
         balance.deduct(&refunds);
         balance
     }
 
-    /// Subtracts the refunds that fit the order. A shop may report one refund in each way in which it reported the order.
-    /// So refunds without a `refundId` are summed for each of those ways, and only the largest sum counts.
-    fn deduct(&mut self, refunds: &[&'a Fact]) {
+    /// Subtracts the refunds that fit the order, each once.
+    fn deduct(&mut self, reports: &[&'a Fact]) {
+        let is_outranked = |refund: &Fact| {
+            reports.iter().any(|other| other.source > refund.source && other.refund_id() == refund.refund_id())
+        };
+        let standing = reports.iter().copied().filter(|refund| !refund.message.is_copy && !is_outranked(refund));
+        let fitting = standing.filter_map(|refund| Some((self.requested(refund).ok()?, refund)));
+
+        // A metric may count the type of an event such as `refund`.
+        let has_own_type =
+            |refund: &Fact| refund.claim.is_none() && self.reports.iter().all(|report| report.way() != refund.way());
+        let refunds = distinct(fitting, has_own_type);
+
         let total = self.amount.unwrap_or_default();
-        let mut by_way = BTreeMap::new();
-        let mut distinct = 0_i64;
-
-        // Of two copies, the first one counts. That must be the event, because a metric may count its type.
-        let mut sorted: Vec<_> =
-            refunds.iter().map(|&refund| (refund, self.repeats_outcome(refund, refunds))).collect();
-        sorted.sort_dyn_by_key(|(_, repeats_outcome)| !repeats_outcome);
-
-        for (refund, repeats_outcome) in sorted.into_iter().filter(|(refund, _)| !refund.message.is_copy) {
-            let is_outranked =
-                refunds.iter().any(|other| other.source > refund.source && other.refund_id() == refund.refund_id());
-            let Some(asked) = self.requested(refund).ok().filter(|_| self.stands && !is_outranked) else { continue };
-
-            let may_be_copy = repeats_outcome || refund.lacks_refund_id() && self.has_way_of(refund);
-            let sum = if may_be_copy { by_way.entry(refund.way()).or_insert(0_i64) } else { &mut distinct };
-            *sum = sum.saturating_add(asked.0);
-
-            let refunded = distinct.saturating_add(by_way.values().copied().max().unwrap_or(0));
-            let left = Micros((total.original.0 - refunded).max(0));
+        for refund in &refunds {
+            let Some(asked) = self.requested(refund.reports[0]).ok().filter(|_| self.stands) else { break };
+            let left = Micros((self.left.0 - asked.0).max(0));
             if left == self.left && left.0 > 0 {
                 continue;
             }
 
             let value = Micros(total.value.share(left, total.original).0 - self.net(total.value).0);
             let amount = Amount { value, original: Micros(left.0 - self.left.0), ..total };
-            self.deductions.push(Deduction { refund, amount, exceeds_order: refunded > total.original.0 });
+            self.deductions.push(Deduction { refund: refund.reports[0], amount, exceeds_order: asked > self.left });
             self.left = left;
             self.stands = left.0 > 0;
         }
-    }
-
-    fn has_way_of(&self, refund: &Fact) -> bool {
-        self.reports.iter().any(|report| report.way() == refund.way())
-    }
-
-    /// Returns true for an event of a type such as `refund` that has the amount of an outcome's refund, if the shop has
-    /// reported the order as an event too. Neither refund may have a `refundId`.
-    fn repeats_outcome(&self, event: &Fact, refunds: &[&Fact]) -> bool {
-        let is_equal_outcome = |other: &&Fact| {
-            other.claim.is_some()
-                && other.lacks_refund_id()
-                && self.has_way_of(other)
-                && self.requested(other) == self.requested(event)
-        };
-        event.claim.is_none()
-            && event.lacks_refund_id()
-            && !self.has_way_of(event)
-            && self.reports.iter().any(|report| report.claim.is_none())
-            && refunds.iter().any(is_equal_outcome)
+        self.refunds = refunds;
     }
 
     /// Returns true if a server or an import has reported the order. Anybody may have invented the other orders.
@@ -389,11 +396,18 @@ impl<'a> Balance<'a> {
         })
     }
 
+    /// Returns true if a more trusted source has reported the order in the same way, but only with other details.
+    fn is_overruled(&self, report: &Fact) -> bool {
+        let mut better =
+            self.reports.iter().filter(|other| other.source > report.source && other.way() == report.way()).peekable();
+        better.peek().is_some() && better.all(|other| other.contradicts(report))
+    }
+
     /// Each group of a metric counts a standing order once: at the earliest time and with the largest number of the
     /// most trusted reports that it selects.
     fn metrics(&self) -> Vec<(Feed, Timestamp)> {
         let mut selected: BTreeMap<_, Vec<&Fact>> = BTreeMap::new();
-        for &report in &self.reports {
+        for &report in self.reports.iter().filter(|report| !self.is_overruled(report)) {
             for feed in &report.feeds {
                 selected.entry(feed.series()).or_default().push(report);
             }
@@ -539,7 +553,7 @@ impl<'a> Balance<'a> {
         let net = self.net(self.revenue());
         let reaction = |(outcome, positive)| {
             let value = if earner == Some(outcome) { net } else { Micros(0) };
-            Reaction { offer: EVERY_OFFER, outcome, origin: PackedOrigin::new(origin), positive, times: 1, value }
+            Reaction { offer: EVERY_OFFER, outcome, origin, positive, times: 1, value }
         };
         types.into_iter().map(reaction).collect()
     }

@@ -12,9 +12,8 @@ use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec;
-use crate::keys::{ChannelKey, OfferKey};
+use crate::keys::{CategoryKey, ChannelKey, OfferKey};
 use crate::model::settings::currency::Amount;
-use crate::primitives::counting::Window;
 use crate::profile::ledger::facts::Source;
 use crate::profile::state::metrics::Feed;
 use crate::time::Timestamp;
@@ -30,6 +29,8 @@ pub struct EventBody {
     pub name: String,
     /// The offer that the event is about.
     pub offer: Option<OfferKey>,
+    /// The offer's category at the time of the event.
+    pub category: Option<CategoryKey>,
     /// The channel that the event happened on.
     pub channel: Option<ChannelKey>,
     /// The event's `value`.
@@ -81,11 +82,7 @@ struct Summary {
 impl EventFact {
     /// Returns the fact for an event at time `at`, or `None` if none of the `feeds` counts it at time `now`.
     pub(crate) fn new(source: Source, at: Timestamp, body: &EventBody, feeds: &[Feed], now: Timestamp) -> Option<Self> {
-        let lasts_ms = |feed: &Feed| match feed.window {
-            Window::Lifetime => i64::MAX,
-            Window::Calendar(span) => span.until.since_ms(at),
-            Window::Rolling { ms } => ms,
-        };
+        let lasts_ms = |feed: &Feed| feed.window.length_ms().unwrap_or(i64::MAX);
 
         let longest = feeds.iter().filter(|feed| feed.window.contains(at, now)).map(lasts_ms).max()?;
         Some(EventFact { source, at, lasts_ms: (longest < i64::MAX).then_some(longest), body: body.clone() })

@@ -7,11 +7,12 @@ use bincode::{Decode, Encode};
 use crate::budget::message::AccountId;
 use crate::catalog::outcomes::REDEMPTION;
 use crate::collections::SortDyn;
-use crate::keys::{CapKey, ChannelKey, OfferKey, OutcomeKey};
+use crate::keys::{CapKey, CategoryKey, ChannelKey, OfferKey, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, DecisionId, Respond, TakeAccount};
+use crate::profile::ledger::event_log::EventBody;
 use crate::profile::records::{Dimensions, Inherited, Origin, Uncounted};
 use crate::profile::state::codes::Promise;
 use crate::profile::state::metrics::{Feed, Trigger};
@@ -105,6 +106,8 @@ pub struct Message {
     pub is_under_global_holdout: bool,
     /// The offer of the outcome, or the offer that the event is about.
     pub offer: Option<OfferKey>,
+    /// The category of an event's offer, at the time of the event.
+    pub category: Option<CategoryKey>,
     /// The channel of an event.
     pub channel: Option<ChannelKey>,
     /// The properties of an event that a metric reads.
@@ -220,7 +223,7 @@ pub struct OrderFacts {
     pub facts: Vec<Fact>,
     /// The code and the terms of a redemption.
     pub promise: Option<Box<Promise>>,
-    /// The log time at which the first live purchase or outcome arrived. Only earlier propositions can have led to it.
+    /// The time at which the order [arrived](OrderFacts::arrival). Only earlier propositions can have led to it.
     pub(crate) received_at: Option<Timestamp>,
     /// The caller of the leading report, and the day on which it arrived.
     pub(crate) origin: Origin,
@@ -339,6 +342,19 @@ impl Fact {
         self.message.refund.as_ref().map(|(RefundId::Given(id) | RefundId::Key(id))| id.as_str())
     }
 
+    /// Returns the time of the fact by its sender's clock.
+    pub(crate) fn stated_at(&self) -> Timestamp {
+        self.claim.and_then(|claim| claim.client_time).unwrap_or(self.at)
+    }
+
+    /// Returns the fact as an event. An outcome has the category and the channel of its claim.
+    pub fn event(&self) -> EventBody {
+        let Message { name, offer, category, channel, amount, properties, .. } = self.message.clone();
+        let category = self.claim.map_or(category, |claim| claim.shown.category);
+        let channel = self.claim.map(|claim| claim.shown.channel).filter(|key| *key != ChannelKey::NONE).or(channel);
+        EventBody { name, offer, category, channel, amount, properties }
+    }
+
     pub(crate) fn is_live(&self) -> bool {
         self.source != Source::Import
     }
@@ -438,6 +454,40 @@ impl OrderFacts {
     pub(crate) fn leading_report(&self) -> Option<&Fact> {
         let outcomes = self.reports().filter(|report| report.is_live() && report.is_outcome());
         outcomes.min_by_key(|report| std::cmp::Reverse(report.source))
+    }
+
+    /// Returns the earliest time that a server states for the purchase; `None` if no server has reported it.
+    fn stated_by_server(&self) -> Option<Timestamp> {
+        self.reports()
+            .filter(|report| report.source == Source::Server && report.is_outcome())
+            .map(Fact::stated_at)
+            .min()
+    }
+
+    /// Returns the time at which the order has arrived, once `source` reports it at `now` for the time `stated`.
+    ///
+    /// That is the log time of the first live purchase or outcome. A page can announce an order id in advance, so its report
+    /// dates the order back no further than the first server does.
+    pub(crate) fn arrival(&self, source: Source, stated: Timestamp, now: Timestamp) -> Timestamp {
+        match self.received_at {
+            Some(of_page) if source == Source::Server && self.stated_by_server().is_none() => {
+                of_page.max(stated.min(now))
+            }
+            Some(known) => known,
+            None => now,
+        }
+    }
+
+    /// Returns the arrival of an order of which another profile has the version `other`.
+    pub(crate) fn common_arrival(&self, other: &OrderFacts) -> Option<Timestamp> {
+        let earliest = self.received_at.into_iter().chain(other.received_at).min();
+        let of_server = |order: &OrderFacts| order.stated_by_server().zip(order.received_at);
+        match (of_server(self), of_server(other)) {
+            (Some((stated, received)), None) | (None, Some((stated, received))) => {
+                earliest.max(Some(stated.min(received)))
+            }
+            (Some(_), Some(_)) | (None, None) => earliest,
+        }
     }
 
     /// Returns true if these are the facts of a code's redemption.
@@ -578,7 +628,7 @@ impl OrderFacts {
         self.withheld.iter().for_each(|candidate| union.add_withheld(candidate.clone()));
         let is_new = |own: &&Candidate| other.provisional.iter().all(|of| of.claim.subject() != own.claim.subject());
         union.provisional.extend(self.provisional.iter().filter(is_new).cloned());
-        union.received_at = self.received_at.into_iter().chain(other.received_at).min();
+        union.received_at = self.common_arrival(other);
         union.until = self.until.max(other.until);
         union.promise = self.promise.clone().or(union.promise);
         union.units.extend(&self.units);

@@ -14,3 +14,4 @@ pub mod facts;
 pub mod offer_facts;
 pub mod readings;
 pub mod receipts;
+mod refunds;

@@ -31,6 +31,8 @@ pub(crate) struct Effects {
     /// The time at which the record counts.
     pub(crate) at: Timestamp,
     pub(crate) export: Option<Export>,
+    /// A hash of the customer id of a line that has no identity and no export. A merge keeps equal lines apart by it.
+    pub(crate) scope: Option<u32>,
     pub(crate) stored: Stored,
     /// The profile caps that count the record.
     pub(crate) caps: Vec<CapKey>,
@@ -60,12 +62,16 @@ pub struct Receipts(Option<Arc<Table>>);
 
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 struct Table {
-    /// The digest of each receipt and its range in `bytes`, sorted. After a merge, a digest can occur twice.
+    /// The digest of each receipt and its range in `bytes`, sorted. After a merge, the digest of an exported record can occur twice.
     index: Vec<(u64, Range<u32>)>,
     bytes: Vec<u8>,
     /// No receipt with effects was imported before this time.
     start: Option<Timestamp>,
     readings: Readings,
+    /// The digests under which merged ids keep the records that equal one of this profile, sorted. They outlast a removal.
+    twins: Vec<u64>,
+    /// True once a record was removed, which an earlier export may have.
+    has_removed: bool,
 }
 
 impl Receipt {
@@ -79,7 +85,7 @@ impl Receipt {
 
 impl Table {
     fn is_empty(&self) -> bool {
-        self.index.is_empty() && self.readings.is_empty()
+        self.index.is_empty() && self.readings.is_empty() && !self.has_removed
     }
 
     fn place_of(&self, digest: u64) -> Option<usize> {
@@ -133,6 +139,34 @@ impl Receipts {
         table.start = receipt.effects.iter().map(|effects| effects.imported_at).chain(table.start).min();
     }
 
+    /// Adds the receipt of a merged id whose digest is taken. `scope` is the hash of that id.
+    pub(crate) fn insert_twin(&mut self, digest: u64, scope: u32, receipt: &Receipt) {
+        let twin = digest ^ u64::from(scope);
+        let twins = &mut self.table_mut().twins;
+        twins.insert(twins.partition_point(|known| *known < twin), twin);
+        self.insert(twin, receipt);
+    }
+
+    /// Returns the digest of a line of the id with the hash `scope`, if a merge has given that line another one.
+    pub(crate) fn twin_of(&self, digest: u64, scope: u32) -> Option<u64> {
+        Some(digest ^ u64::from(scope))
+            .filter(|twin| self.0.as_ref().is_some_and(|table| table.twins.binary_search(twin).is_ok()))
+    }
+
+    pub(crate) fn note_removal(&mut self) {
+        self.table_mut().has_removed = true;
+    }
+
+    /// Adds all that `other` knows beside its receipts.
+    pub(crate) fn take_notes_of(&mut self, other: &Receipts) {
+        let Some(other) = &other.0 else { return };
+        let table = self.table_mut();
+        table.readings.take_in(&other.readings);
+        table.has_removed |= other.has_removed;
+        table.twins.extend(&other.twins);
+        table.twins.sort_unstable();
+    }
+
     /// Removes the first receipt with this digest, and returns it. O(receipts).
     pub(crate) fn take(&mut self, digest: u64) -> Option<Receipt> {
         let receipt = self.get(digest)?;
@@ -150,7 +184,7 @@ impl Receipts {
     /// Lets `keep` change each receipt, and removes those for which it returns false. O(receipts).
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(u64, &mut Receipt) -> bool) {
         let old = std::mem::take(self);
-        self.table_mut().readings = old.readings().clone();
+        self.take_notes_of(&old);
 
         for (digest, mut receipt) in old.iter() {
             if keep(digest, &mut receipt) {
@@ -213,6 +247,10 @@ impl Receipts {
     /// Returns the size of the receipts in memory, in bytes. O(readings).
     pub(crate) fn weight(&self) -> usize {
         let Some(table) = &self.0 else { return 0 };
-        size_of::<Table>() + size_of_val(&*table.index) + table.bytes.len() + table.readings.weight()
+        size_of::<Table>()
+            + size_of_val(&*table.index)
+            + size_of_val(&*table.twins)
+            + table.bytes.len()
+            + table.readings.weight()
     }
 }

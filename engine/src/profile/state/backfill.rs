@@ -1,16 +1,22 @@
-//! Counts for a profile cap that was added or changed while its offer was live: "1 a day" becomes "1 a week", and
-//! today's impression counts.
+//! Counts the uses of a profile cap that its counter lacks, from the customer's history.
+//!
+//! A cap that was added to a live offer lacks the earlier uses. A calendar cap lacks those whose period has ended in the
+//! customer's former time zone, or in that of a merged profile.
 
 use std::collections::BTreeSet;
 
+use crate::catalog::caps::CapDefinition;
 use crate::catalog::outcomes::IMPRESSION;
+use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{CapKey, OfferKey, PlacementKey};
-use crate::primitives::counting::Window;
+use crate::model::offer::{CapPer, CapScope};
+use crate::primitives::counting::{Window, rolling_length};
+use crate::profile::command::planning::counted_event;
 use crate::profile::command::{CountEvent, Counted};
-use crate::profile::state::Profile;
+use crate::profile::state::{Exposure, Profile};
 use crate::time::Timestamp;
 
-/// A profile cap that was added or changed after its offer went live. Earlier uses are counted from the history.
+/// A profile cap whose counter may lack some uses.
 #[derive(Clone, Copy, Debug)]
 pub struct Backfill {
     /// The key of the cap.
@@ -23,19 +29,64 @@ pub struct Backfill {
     pub count_on: CountEvent,
     /// True if fully refunded orders do not count.
     pub return_on_refund: bool,
+    /// True for a calendar cap of a tenant whose customers have their own time zones.
+    pub follows_zone: bool,
+    /// True if the cap was added to a live offer.
+    pub is_added: bool,
 }
 
 impl Backfill {
+    /// Returns `None` if the counter of the offer's cap has all uses.
+    pub fn of(catalog: &TenantCatalog, offer: OfferKey, cap: &CapDefinition) -> Option<Self> {
+        let has_zones = catalog.settings().customer_time_zone_attribute.is_some();
+        let is_calendar = cap.per != CapPer::Lifetime && rolling_length(cap.per, cap.window).is_none();
+        let follows_zone = has_zones && is_calendar && cap.scope == CapScope::Profile;
+
+        let count_on = counted_event(catalog, cap).filter(|_| cap.is_backfilled || follows_zone)?;
+        let CapDefinition { cap, placement, return_on_refund, is_backfilled: is_added, .. } = *cap;
+        Some(Backfill { cap, offer, placement, count_on, return_on_refund, follows_zone, is_added })
+    }
+
+    /// Returns false for a cap on decisions or on the outcomes of one placement, which starts at 0 when it is added.
+    pub(crate) fn reads_history(&self) -> bool {
+        match self.count_on {
+            CountEvent::Decision => self.follows_zone,
+            CountEvent::Impression => true,
+            CountEvent::Outcome(_) => self.follows_zone || self.placement.is_none(),
+        }
+    }
+
+    fn counts(&self, offer: OfferKey, placement: PlacementKey) -> bool {
+        offer == self.offer && self.placement.is_none_or(|only| only == placement)
+    }
+
     /// Counts the uses in `window` that are in the profile's history but not in the cap's counter. O(history).
     pub fn uses(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
+        self.uses_among(&profile.exposures, profile, window, now)
+    }
+
+    /// Like [`Backfill::uses`], for a caller who knows that `exposures` has all impressions of the offer, oldest first.
+    /// O(log history + facts in the window).
+    pub(crate) fn uses_among(&self, exposures: &[Exposure], profile: &Profile, window: Window, now: Timestamp) -> u64 {
+        if !self.reads_history() {
+            return 0;
+        }
+
         let in_history = match self.count_on {
-            // Caps on decisions, and on the outcomes of one placement, change only with a restart.
-            CountEvent::Decision => 0,
-            CountEvent::Impression => self.impressions(profile, window, now),
-            CountEvent::Outcome(_) if self.placement.is_some() => 0,
+            CountEvent::Decision => {
+                let recent = window.skip_earlier(profile.offer_facts().propositions(), |known| known.shown.at(), now);
+                let proposed = recent.iter().map(|known| known.shown);
+                proposed
+                    .filter(|shown| self.counts(shown.offer, shown.placement()) && window.contains(shown.at(), now))
+                    .count() as u64
+            }
+            CountEvent::Impression => self.impressions(exposures, profile, window, now),
+
             CountEvent::Outcome(outcome) => {
-                let records =
-                    profile.outcomes().iter().filter(|record| (record.offer, record.outcome) == (self.offer, outcome));
+                let recent = window.skip_earlier(profile.outcomes(), |record| record.at, now);
+                let records = recent
+                    .iter()
+                    .filter(|record| record.outcome == outcome && self.counts(record.offer, record.placement));
                 records
                     .filter(|record| !record.repeat && !record.withheld && window.contains(record.at, now))
                     .filter(|record| !(record.refunded && self.return_on_refund))
@@ -50,16 +101,14 @@ impl Backfill {
         profile.cap_confirmed(self.cap, window, now) + self.uses(profile, window, now)
     }
 
-    fn impressions(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
-        let kept = profile.exposures.iter().filter(|seen| {
-            seen.offer == self.offer
-                && self.placement.is_none_or(|only| only == seen.placement())
-                && window.contains(seen.at(), now)
-        });
-        let totals = profile
-            .interactions
+    fn impressions(&self, exposures: &[Exposure], profile: &Profile, window: Window, now: Timestamp) -> u64 {
+        let kept = window
+            .skip_earlier(exposures, Exposure::at, now)
             .iter()
-            .filter(|interactions| self.placement.is_none() && window.contains(interactions.older_until, now));
+            .filter(|seen| self.counts(seen.offer, seen.placement()) && window.contains(seen.at(), now));
+        let totals = profile.interactions.iter().filter(|interactions| {
+            self.is_added && self.placement.is_none() && window.contains(interactions.older_until, now)
+        });
         let older = totals.map(|interactions| interactions.older(Counted::Offer(self.offer)));
         kept.count() as u64 + older.map(u64::from).sum::<u64>()
     }

@@ -14,15 +14,17 @@ use crate::limits::{
 use crate::profile::apply::Refusal;
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::{CapUse, Exposure, InteractionHistory, Named, Profile, Used};
-use crate::time::Timestamp;
+use crate::profile::tallies::strata::Contribution;
+use crate::time::{Span, Timestamp};
 
 impl Profile {
     /// Merges `other` into this profile. Expired data must already be removed from `other`. The idempotency keys of
-    /// `other` are XORed with `scope`. The caller adds the orders and receipts. O(size of both · log).
+    /// `other` are XORed with `scope`. The caller adds the orders and receipts, and books the returned changes of
+    /// the uplift counters. O(size of both · log).
     ///
     /// # Errors
     /// The combined profile exceeds a limit. The caller must then discard `self`.
-    pub(crate) fn take_in(&mut self, other: Profile, scope: u128) -> Result<(), Refusal> {
+    pub(crate) fn take_in(&mut self, other: Profile, scope: u128) -> Result<Vec<Contribution>, Refusal> {
         self.attributes = fill(&self.attributes, other.attributes);
         let segments: BTreeSet<_> = self.segments.iter().chain(&other.segments).copied().collect();
         self.segments = segments.into_iter().collect();
@@ -36,11 +38,10 @@ impl Profile {
         }
         let exposures = self.exposures.iter().chain(other.exposures.iter()).copied();
         self.exposures = in_order(exposures, Exposure::at).into();
-        if let Some(interactions) = other.interactions {
-            self.interactions.get_or_insert_default().take_in(*interactions, scope)?;
-        }
         self.agree_on_categories();
-        Ok(())
+
+        let Some(interactions) = other.interactions else { return Ok(Vec::new()) };
+        self.interactions.get_or_insert_default().take_in(*interactions, scope)
     }
 
     /// Moves all impressions of each offer into the category of the offer's last impression.
@@ -60,7 +61,7 @@ impl Profile {
 }
 
 impl InteractionHistory {
-    fn take_in(&mut self, mut other: InteractionHistory, scope: u128) -> Result<(), Refusal> {
+    fn take_in(&mut self, mut other: InteractionHistory, scope: u128) -> Result<Vec<Contribution>, Refusal> {
         if !other.older.iter().all(|&(counted, count)| self.fold(&[counted], count, other.older_until)) {
             return Err(Refusal::ProfileTooLarge);
         }
@@ -110,9 +111,9 @@ impl InteractionHistory {
         self.code_holds.append(&mut other.code_holds);
         self.add_erased_orders(other.merges.erased_orders());
         self.metrics.take_in(other.metrics);
-        self.experiments.take_in(other.experiments);
+        let uplift = self.experiments.take_in(other.experiments);
         self.events.take_in(&other.events);
-        if self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
+        if self.is_within_limits() { Ok(uplift) } else { Err(Refusal::ProfileTooLarge) }
     }
 
     /// Returns true if the cap counters, reservations, holds, experiments and stored answers are within their limits.
@@ -135,7 +136,7 @@ impl CapUse {
             (Used::Lifetime(count), Used::Lifetime(more)) => *count = count.saturating_add(more),
             (Used::Calendar(span, count), Used::Calendar(also, more)) if span.overlaps(&also) => {
                 *count = count.saturating_add(more);
-                span.until = span.until.max(also.until);
+                *span = Span { from: span.from.min(also.from), until: span.until.max(also.until) };
             }
             (Used::Calendar(span, count), Used::Calendar(also, more)) if also.from >= span.until => {
                 (*span, *count) = (also, more);

@@ -35,7 +35,7 @@ impl Profile {
         interactions.pages.retain(|given| now < given.until);
         interactions.lapse_orders(now);
         if let Some(expired) = interactions.offers.lapse(now) {
-            interactions.settle(expired.iter().flat_map(OutcomeFact::occurrences), now);
+            interactions.settle(expired.iter().flat_map(OutcomeFact::occurrences));
             interactions.prune_lapsed();
         }
         interactions.cap_uses.retain(|use_of| match &use_of.used {
@@ -73,7 +73,9 @@ impl Profile {
     /// Appends an impression, and moves the offer's earlier impressions into its category.
     pub(crate) fn expose(&mut self, exposure: Exposure) {
         if let Some(category) = exposure.category() {
-            for earlier in self.exposures.iter_mut().filter(|seen| seen.offer == exposure.offer) {
+            for earlier in
+                self.exposures.iter_mut().filter(|seen| seen.offer == exposure.offer && seen.at() <= exposure.at())
+            {
                 *earlier = earlier.in_category(Some(category));
             }
         }
@@ -83,7 +85,12 @@ impl Profile {
     /// Like [`Profile::expose`], for an impression that may be older than others.
     pub(crate) fn insert_exposure(&mut self, exposure: Exposure) {
         let place = self.exposures.partition_point(|seen| seen.at() <= exposure.at());
-        self.expose(exposure);
+        let later = self.exposures[place..]
+            .iter()
+            .rev()
+            .filter(|seen| seen.offer == exposure.offer)
+            .find_map(Exposure::category);
+        self.expose(exposure.in_category(later.or(exposure.category())));
         self.exposures[place..].rotate_right(1);
     }
 
@@ -143,7 +150,7 @@ impl Profile {
         let impression = self.exposures.first().filter(|_| can_fold).map(Exposure::at);
         let outcome = self.outcomes().first().map(|outcome| outcome.at);
         let event = self.interactions.as_ref().and_then(|history| history.events.start());
-        let import = self.interactions.as_ref().and_then(|history| history.past_records.start());
+        let import = self.interactions.as_ref().and_then(|history| history.receipts.start());
         [impression, outcome, event, import].into_iter().flatten().min()
     }
 
@@ -179,15 +186,13 @@ impl InteractionHistory {
     /// Drops the expired orders. What they have counted stays counted, and no refund can lower it any more.
     fn lapse_orders(&mut self, now: Timestamp) {
         for order in self.orders.take_expired(now) {
-            self.settle(contribution(&order).metrics, now);
+            self.settle(contribution(&order).metrics);
         }
     }
 
     /// Notes that these occurrences can no longer change, because their facts are gone.
-    fn settle(&mut self, occurrences: impl IntoIterator<Item = (Feed, Timestamp)>, now: Timestamp) {
-        for (feed, at) in occurrences.into_iter().filter(|(feed, at)| feed.window.still_counts(*at, now)) {
-            self.metrics.settle(&feed, at);
-        }
+    fn settle(&mut self, occurrences: impl IntoIterator<Item = (Feed, Timestamp)>) {
+        occurrences.into_iter().for_each(|(feed, _)| self.metrics.settle(&feed));
     }
 
     fn find_due(&self) -> Due {
@@ -306,7 +311,7 @@ impl InteractionHistory {
         self.pages.shrink_to_fit();
         self.codes.shrink_to_fit();
         self.code_holds.shrink_to_fit();
-        self.past_records.shrink_to_fit();
+        self.receipts.shrink_to_fit();
         self.write_times.shrink_to_fit();
         self.metrics.shrink_to_fit();
         self.experiments.shrink_to_fit();

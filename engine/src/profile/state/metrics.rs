@@ -1,7 +1,7 @@
 //! The behavioral metrics of one profile, stored so that each metric's window can be read at any time.
 //!
-//! A series holds the counts of one metric for one group. A lifetime or calendar window is one tally, and a rolling
-//! window is a list of occurrences. A tally has a count, sum, minimum and maximum, so it serves every aggregation.
+//! A series holds the counts of one metric for one group. A lifetime window is one tally, and any other window
+//! is a list of occurrences. A tally has a count, sum, minimum and maximum, so it serves every aggregation.
 //! Sums are whole micro-units, so the order of events does not change them.
 
 mod occurrences;
@@ -17,7 +17,7 @@ use bincode::{Decode, Encode};
 use crate::keys::{CategoryKey, ChannelKey, MetricKey, Micros, OfferKey};
 use crate::model::metric::Aggregation;
 use crate::primitives::counting::Window;
-use crate::time::{Span, Timestamp};
+use crate::time::Timestamp;
 use crate::value::Value;
 
 pub use occurrences::Occurrences;
@@ -59,7 +59,7 @@ pub struct Feed {
     pub number: Micros,
     /// True if the number is the occurrence's `value`, which a refund lowers.
     pub is_value: bool,
-    /// The window in which the metric keeps occurrences, at the time of the command.
+    /// The window in which the metric keeps occurrences.
     pub window: Window,
 }
 
@@ -117,7 +117,7 @@ impl Tally {
         self.count > 0 && self.least != self.most && (part.least == self.least || part.most == self.most)
     }
 
-    fn with(self, other: Tally) -> Self {
+    pub(crate) fn with(self, other: Tally) -> Self {
         Tally {
             count: self.count.saturating_add(other.count),
             sum: self.sum.saturating_add(other.sum),
@@ -165,38 +165,72 @@ pub struct Series {
 pub enum Kept {
     /// The lifetime tally.
     Ever(Tally),
-    /// The tally of one calendar period.
-    Period(Span, Tally),
-    /// The milliseconds for which occurrences are kept, and the occurrences. The metric's window may be shorter.
-    Rolling(i64, Occurrences),
+    /// The numbers of a rolling or calendar window.
+    Recent(Recent),
 }
 
-impl Kept {
-    /// Starts a series with the tally of one number.
-    fn of(window: Window, tally: Tally, now: Timestamp) -> Self {
-        match window {
-            Window::Lifetime => Kept::Ever(tally),
-            Window::Calendar(span) => Kept::Period(span, tally),
-            Window::Rolling { ms } => Kept::Rolling(ms, Occurrences::from_sorted(&[(now, tally.least)])),
+/// The numbers of a window with their times, so that it can be read in any time zone.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Recent {
+    /// The milliseconds for which numbers are kept. The metric's window may be shorter.
+    ms: i64,
+    /// The single numbers.
+    pub occurrences: Occurrences,
+    /// The imported totals of several numbers.
+    pub totals: Vec<(Timestamp, Tally)>,
+}
+
+impl Recent {
+    /// Returns the tally of each number and each total, with its time.
+    pub fn tallies(&self) -> impl Iterator<Item = (Timestamp, Tally)> {
+        let single = self.occurrences.iter().map(|(at, number)| (at, Tally::of(number)));
+        single.chain(self.totals.iter().copied())
+    }
+
+    fn add(&mut self, tally: Tally, at: Timestamp) {
+        if tally.count == 1 {
+            self.occurrences.insert((at, tally.least));
+        } else {
+            self.totals.insert(self.totals.partition_point(|(known, _)| *known <= at), (at, tally));
         }
     }
 
-    /// Adds the tally of one number. Returns false if the series is for another kind of window.
-    fn add(&mut self, window: Window, tally: Tally, now: Timestamp) -> bool {
-        match (self, window) {
-            (Kept::Ever(all), Window::Lifetime) => *all = all.with(tally),
-            (Kept::Period(span, all), Window::Calendar(around)) => {
-                if now < span.until {
-                    *all = all.with(tally);
-                } else {
-                    (*span, *all) = (around, tally);
-                }
+    fn remove(&mut self, tally: Tally, at: Timestamp) {
+        if tally.count == 1 {
+            self.occurrences.remove((at, tally.least));
+        } else if let Some(place) = self.totals.iter().position(|known| *known == (at, tally)) {
+            self.totals.remove(place);
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.occurrences.is_empty() && self.totals.is_empty()
+    }
+
+    /// Returns the latest time whose numbers are no longer kept at `now`.
+    fn horizon(&self, now: Timestamp) -> Timestamp {
+        now.plus_ms(self.ms.saturating_neg())
+    }
+}
+
+impl Kept {
+    /// Starts a series with a tally.
+    fn of(window: Window, tally: Tally, at: Timestamp) -> Self {
+        let Some(ms) = window.length_ms() else { return Kept::Ever(tally) };
+        let mut recent = Recent { ms, ..Recent::default() };
+        recent.add(tally, at);
+        Kept::Recent(recent)
+    }
+
+    /// Adds a tally. Returns false if the series is for another kind of window.
+    fn add(&mut self, window: Window, tally: Tally, at: Timestamp) -> bool {
+        match (self, window.length_ms()) {
+            (Kept::Ever(all), None) => *all = all.with(tally),
+            (Kept::Recent(recent), Some(ms)) => {
+                recent.ms = ms.min(recent.ms);
+                recent.add(tally, at);
             }
-            (Kept::Rolling(length, occurrences), Window::Rolling { ms }) => {
-                *length = ms.min(*length);
-                occurrences.insert((now, tally.least));
-            }
-            (Kept::Ever(_) | Kept::Period(..) | Kept::Rolling(..), _) => return false,
+            (Kept::Ever(_), Some(_)) | (Kept::Recent(_), None) => return false,
         }
         true
     }
@@ -205,61 +239,58 @@ impl Kept {
     fn take_in(&mut self, other: Kept) {
         match (self, other) {
             (Kept::Ever(all), Kept::Ever(more)) => *all = all.with(more),
-            (Kept::Period(span, all), Kept::Period(also, more)) if span.overlaps(&also) => *all = all.with(more),
-            (Kept::Period(span, all), Kept::Period(also, more)) if also.from >= span.until => {
-                (*span, *all) = (also, more);
+            (Kept::Recent(recent), Kept::Recent(more)) => {
+                recent.ms = more.ms.min(recent.ms);
+                recent.occurrences.take_in(&more.occurrences);
+                more.totals.into_iter().for_each(|(at, tally)| recent.add(tally, at));
             }
-            (Kept::Rolling(ms, occurrences), Kept::Rolling(length, more)) => {
-                *ms = length.min(*ms);
-                occurrences.take_in(&more);
-            }
-            (Kept::Ever(_) | Kept::Period(..) | Kept::Rolling(..), _) => {}
+            (Kept::Ever(_) | Kept::Recent(_), _) => {}
         }
     }
 
-    /// Returns the one tally of a window that does not roll.
+    /// Returns the tally of a lifetime window.
     fn tally_mut(&mut self) -> Option<&mut Tally> {
         match self {
-            Kept::Ever(tally) | Kept::Period(_, tally) => Some(tally),
-            Kept::Rolling(..) => None,
+            Kept::Ever(tally) => Some(tally),
+            Kept::Recent(_) => None,
         }
     }
 
-    /// Returns the tally of the window at `now`. `rolling_ms` is the present length of a rolling window.
-    fn at(&self, now: Timestamp, rolling_ms: Option<i64>) -> Option<Tally> {
-        match self {
-            Kept::Ever(all) => Some(*all),
-            Kept::Period(span, all) => (now < span.until).then_some(*all),
-            Kept::Rolling(ms, occurrences) => {
-                occurrences.tally_after(now.plus_ms(rolling_ms.unwrap_or(*ms).saturating_neg()))
-            }
-        }
+    /// Returns the tally of `window` at `now`.
+    fn at(&self, window: Window, now: Timestamp) -> Option<Tally> {
+        let recent = match self {
+            Kept::Ever(all) => return Some(*all),
+            Kept::Recent(recent) => recent,
+        };
+        let start = match window {
+            Window::Lifetime => recent.horizon(now),
+            Window::Calendar(span) => span.from.plus_ms(-1),
+            Window::Rolling { ms } => now.plus_ms(ms.saturating_neg()),
+        };
+
+        let totals = recent.totals.iter().filter(|(at, _)| start < *at).map(|(_, tally)| *tally);
+        totals.chain(recent.occurrences.tally_after(start)).reduce(Tally::with)
     }
 
     fn has_expired_part(&self, now: Timestamp) -> bool {
-        match self {
-            Kept::Ever(_) => false,
-            Kept::Period(span, _) => span.until <= now,
-            Kept::Rolling(ms, occurrences) => occurrences.iter().next().is_none_or(|(at, _)| now.since_ms(at) >= *ms),
-        }
+        let Kept::Recent(recent) = self else { return false };
+        let oldest = recent.occurrences.iter().next().map(|(at, _)| at);
+        oldest.into_iter().chain(recent.totals.first().map(|(at, _)| *at)).min() <= Some(recent.horizon(now))
     }
 
     /// Drops the tallies that have left the window. Returns false if none remain.
     fn lapse(&mut self, now: Timestamp) -> bool {
-        match self {
-            Kept::Ever(_) => true,
-            Kept::Period(span, _) => now < span.until,
-            Kept::Rolling(ms, occurrences) => {
-                occurrences.keep_after(now.plus_ms(ms.saturating_neg()));
-                !occurrences.is_empty()
-            }
-        }
+        let Kept::Recent(recent) = self else { return true };
+        let horizon = recent.horizon(now);
+        recent.occurrences.keep_after(horizon);
+        recent.totals.retain(|(at, _)| horizon < *at);
+        !recent.is_empty()
     }
 
     fn is_sound(&self) -> bool {
         match self {
-            Kept::Ever(all) | Kept::Period(_, all) => all.count > 0,
-            Kept::Rolling(..) => true,
+            Kept::Ever(all) => all.count > 0,
+            Kept::Recent(recent) => recent.totals.iter().all(|(_, tally)| tally.count > 0),
         }
     }
 }
@@ -303,20 +334,20 @@ impl Metrics {
 
     /// Returns the tally of one group of `metric`, over the metric's window at `now`. Returns `None` if nothing was
     /// counted in the window under this version (`generation`) of the metric's definition. O(log series + chunks).
-    /// `rolling_ms` is the length of a rolling window, which may be shorter than the time that the series keeps.
+    /// `window` may be shorter than the time that the series keeps.
     pub fn tally(
         &self,
         metric: MetricKey,
         generation: u32,
         group: &GroupRef<'_>,
         now: Timestamp,
-        rolling_ms: Option<i64>,
+        window: Window,
     ) -> Option<Tally> {
         let place = self
             .series()
             .binary_search_by(|series| (series.metric, GroupRef::of(&series.group)).cmp(&(metric, *group)));
         let series = &self.series()[place.ok()?];
-        (series.generation == generation).then(|| series.kept.at(now, rolling_ms)).flatten()
+        (series.generation == generation).then(|| series.kept.at(window, now)).flatten()
     }
 
     /// Adds one event or outcome to the stored values (series) of the metric and group that `feed` names. Ignores an
@@ -332,7 +363,7 @@ impl Metrics {
         self.add(feed, Tally::of(feed.number), now);
     }
 
-    /// Adds a tally to the series that `feed` names. A rolling window takes only the tally of one number.
+    /// Adds a tally to the series that `feed` names.
     pub(crate) fn add(&mut self, feed: &Feed, tally: Tally, now: Timestamp) {
         if !self.adopt_generation(feed.metric, feed.generation) {
             return;
@@ -352,17 +383,15 @@ impl Metrics {
         }
     }
 
-    /// Returns the place of the series that has counted an occurrence at time `at`.
-    fn find(&self, feed: &Feed, at: Timestamp) -> Option<usize> {
+    /// Returns the place of the series that `feed` names.
+    fn find(&self, feed: &Feed) -> Option<usize> {
         let place = self.series().binary_search_by(|series| key(series).cmp(&(feed.metric, &feed.group))).ok()?;
-        let series = Some(&self.series()[place]).filter(|series| series.generation == feed.generation)?;
-        let is_of_earlier_period = matches!(series.kept, Kept::Period(span, _) if at < span.from);
-        (!is_of_earlier_period).then_some(place)
+        (self.series()[place].generation == feed.generation).then_some(place)
     }
 
-    /// Notes that the occurrence of an order at time `at` can no longer change.
-    pub(crate) fn settle(&mut self, feed: &Feed, at: Timestamp) {
-        if let Some(place) = self.find(feed, at)
+    /// Notes that an occurrence can no longer change.
+    pub(crate) fn settle(&mut self, feed: &Feed) {
+        if let Some(place) = self.find(feed)
             && let Some(tally) = self.series_mut()[place].kept.tally_mut()
         {
             tally.settle(feed.number);
@@ -387,13 +416,13 @@ impl Metrics {
 
     /// Like [`Metrics::retract`], for a [`Metrics::add`].
     pub(crate) fn subtract(&mut self, feed: &Feed, part: Tally, at: Timestamp) -> bool {
-        let Some(place) = self.find(feed, at) else { return false };
+        let Some(place) = self.find(feed) else { return false };
 
         let (has_lost_extreme, is_empty) = match &mut self.series_mut()[place].kept {
-            Kept::Ever(tally) | Kept::Period(_, tally) => (tally.remove(part), tally.count == 0),
-            Kept::Rolling(_, occurrences) => {
-                occurrences.remove((at, part.least));
-                (false, occurrences.is_empty())
+            Kept::Ever(tally) => (tally.remove(part), tally.count == 0),
+            Kept::Recent(recent) => {
+                recent.remove(part, at);
+                (false, recent.is_empty())
             }
         };
 
@@ -404,10 +433,10 @@ impl Metrics {
     }
 
     /// Computes all minimums and maximums again, from the settled values and the occurrences of all stored orders.
-    pub(crate) fn restore_extremes(&mut self, of_orders: impl Iterator<Item = (Feed, Timestamp)>) {
+    pub(crate) fn restore_extremes(&mut self, of_orders: impl Iterator<Item = Feed>) {
         let mut ranges = BTreeMap::new();
-        for (feed, at) in of_orders {
-            let Some(place) = self.find(&feed, at) else { continue };
+        for feed in of_orders {
+            let Some(place) = self.find(&feed) else { continue };
             let range = ranges.entry(place).or_default();
             *range = spanning(*range, Some((feed.number, feed.number)));
         }
@@ -439,11 +468,11 @@ impl Metrics {
     pub(crate) fn frozen(
         &self,
         now: Timestamp,
-        rolling_ms: impl Fn(MetricKey) -> Option<i64>,
+        window_of: impl Fn(MetricKey) -> Option<Window>,
         is_wanted: impl Fn(&Series) -> bool,
     ) -> Vec<Series> {
         let freeze = |series: &Series| {
-            let tally = series.kept.at(now, rolling_ms(series.metric))?;
+            let tally = series.kept.at(window_of(series.metric)?, now)?;
             Some(Series { kept: Kept::Ever(tally), group: series.group.clone(), ..*series })
         };
         self.series().iter().filter(|series| is_wanted(series)).filter_map(freeze).collect()
@@ -482,8 +511,8 @@ impl Metrics {
     pub(crate) fn weight(&self) -> usize {
         let beyond = |series: &Series| {
             let occurrences = match &series.kept {
-                Kept::Ever(_) | Kept::Period(..) => 0,
-                Kept::Rolling(_, occurrences) => occurrences.weight(),
+                Kept::Ever(_) => 0,
+                Kept::Recent(recent) => recent.occurrences.weight() + size_of_val(&*recent.totals),
             };
             occurrences + series.group.property.as_ref().map_or(0, |name| name.len())
         };

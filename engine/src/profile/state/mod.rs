@@ -230,7 +230,7 @@ pub struct InteractionHistory {
     /// The holds of the customer's carts on promotion codes.
     pub code_holds: Vec<CodeHold>,
     /// The receipts of the records that were imported from another system's history.
-    pub past_records: Receipts,
+    pub receipts: Receipts,
     /// The last writes of single attributes, sorted by name. Empty until the profile's first dated write.
     pub write_times: Vec<WriteTime>,
     /// The earliest expiry time in this history, as of the last command.

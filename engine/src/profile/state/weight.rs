@@ -8,9 +8,8 @@ use crate::keys::{OfferKey, OptOut, Symbol};
 use crate::limits::{
     ATTRIBUTES_PER_PROFILE, CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, ERASED_ORDERS_PER_PROFILE,
     EXPERIMENTS_PER_PROFILE, FACT_BYTES_WITH_REFUNDS, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
-    MANDATORY_PER_PROFILE, MERGED_IDS_MAX, MODELS_MAX, OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT,
-    REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE,
-    VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
+    MANDATORY_PER_PROFILE, MERGED_IDS_MAX, MODELS_MAX, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE,
+    SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::Counted;
 use crate::profile::state::codes::{CodeHold, PersonalCode};
@@ -19,7 +18,7 @@ use crate::profile::state::pages::PageOffer;
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::write_times::WriteTime;
 use crate::profile::state::{BucketingId, CapUse, InteractionHistory, Lapsed, Named, PolicyHold, Profile, Reservation};
-use crate::profile::tallies::experiments::{Opened, Participation, Reaction};
+use crate::profile::tallies::experiments::{Opened, Participation};
 use crate::profile::tallies::phases::Side;
 use crate::time::Timestamp;
 use crate::value::{Members, Value};
@@ -45,9 +44,7 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + MERGE_BYTES_MAX;
 
 const EXPERIMENT_BYTES_MAX: usize = EXPERIMENTS_PER_PROFILE
-    * (size_of::<Participation>()
-        + MODELS_MAX * size_of::<Side>()
-        + (REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT) * size_of::<Reaction>())
+    * (size_of::<Participation>() + MODELS_MAX * size_of::<Side>())
     + INTERACTIONS_PER_PROFILE * size_of::<Opened>();
 
 const MERGE_BYTES_MAX: usize = MERGED_IDS_MAX * (size_of::<Arrival>() + size_of::<LoggedId>() + ID_BYTES)
@@ -104,12 +101,12 @@ impl InteractionHistory {
             + size_of_val(self.impression_values.as_slice())
             + size_of_val(self.answered.as_slice())
             + size_of_val(self.ghosts.as_slice())
-            + self.past_records.weight()
+            + self.receipts.weight()
             + self.offers.weight()
             + self.orders.weight()
             + self.events.weight()
             + self.metrics.weight()
-            + self.experiments.conversion_weight()
+            + self.experiments.outcome_weight()
     }
 
     fn other_weight(&self) -> usize {
@@ -172,6 +169,7 @@ mod tests {
     use crate::profile::state::metrics::{Series, Tally};
     use crate::profile::state::{Exposure, OutcomeRecord, Visitor};
     use crate::profile::tallies::experiments::Conversion;
+    use crate::profile::tallies::experiments::Reaction;
 
     /// Weights decide what `apply` refuses and where a stored piece ends, so replicas of two releases must agree on them.
     /// If a size changes, keep its old number in the weights until the feature level rises (docs/adr/0073).

@@ -16,9 +16,10 @@ pub trait Counter: Copy + Default + PartialEq {
     #[must_use]
     fn combine(self, other: Self, with: impl Fn(u64, u64) -> u64) -> Self;
 
-    /// Adds `other` multiplied by `times`, which may be negative. Saturates.
+    /// Adds `other` multiplied by `times`, which may be negative. A shard can take back what another has counted, so its
+    /// sums wrap around below 0, and only the total over all shards is a count.
     fn add_times(&mut self, other: Self, times: i64) {
-        *self = self.combine(other, |own, more| own.saturating_add_signed(more.cast_signed().saturating_mul(times)));
+        *self = self.combine(other, |own, more| own.wrapping_add_signed(more.cast_signed().wrapping_mul(times)));
     }
 }
 
@@ -58,6 +59,11 @@ fn add<K: Ord + Clone, C: Counter>(own: &mut BTreeMap<K, C>, more: &BTreeMap<K, 
     more.iter().for_each(|(key, counter)| add_at(own, key.clone(), *counter, times));
 }
 
+/// Returns true if `drops` leaves one of a conversion's origins.
+pub(crate) fn is_supported(support: &Support, drops: &Drops) -> bool {
+    support.iter().any(|origin| !drops.covers(*origin))
+}
+
 impl Counts {
     /// Adds the counts of another period. O(entries of `other` · log).
     pub(crate) fn add(&mut self, other: &Counts) {
@@ -72,7 +78,8 @@ impl Counts {
         }
 
         self.add_sums(period, weight);
-        for ((place, _), cohorts) in period.conversions.iter().filter(|((_, support), _)| support.counts(drops)) {
+        for ((place, _), cohorts) in period.conversions.iter().filter(|((_, support), _)| is_supported(support, drops))
+        {
             add_at(&mut self.strata, *place, *cohorts, weight);
         }
     }
@@ -87,11 +94,8 @@ impl Counts {
 
     /// Drops the origins of the conversions that `drops` does not cover, to save room.
     pub(crate) fn forget_origins(&mut self, drops: &Drops) {
-        for ((place, support), cohorts) in self.conversions.extract_if(.., |(_, support), _| support.has_origin(drops))
-        {
-            if support.counts(drops) {
-                add_at(&mut self.strata, place, cohorts, 1);
-            }
+        for ((place, _), cohorts) in self.conversions.extract_if(.., |(_, support), _| is_supported(support, drops)) {
+            add_at(&mut self.strata, place, cohorts, 1);
         }
     }
 
@@ -102,7 +106,7 @@ impl Counts {
 
     /// Returns the number of entries in the maps. A conversion has one for each origin.
     pub(crate) fn entries(&self) -> usize {
-        let conversions: usize = self.conversions.keys().map(|(_, support)| support.size()).sum();
+        let conversions: usize = self.conversions.keys().map(|(_, support)| support.len()).sum();
         self.offers.len() + self.categories.len() + self.strata.len() + conversions + self.receptions.len()
     }
 
@@ -120,7 +124,7 @@ impl Counts {
             let mut origins = 0;
             let next_conversion = || {
                 let (key, cohorts) = (origins < most).then(|| conversions.next())??;
-                origins += key.1.size();
+                origins += key.1.len();
                 Some((key.clone(), *cohorts))
             };
 

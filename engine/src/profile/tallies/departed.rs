@@ -57,16 +57,18 @@ impl Departed {
                 source: None,
             }));
         }
-        for contest in part.sides.iter().map(|side| Some(side.contest)).chain([None]) {
-            for &slice in &slices {
-                self.add_to_query(part, slice, contest, now);
+        for slice in slices {
+            let mut part = part.clone();
+            part.reactions.retain(|reaction| slice.covers(reaction));
+            for contest in part.sides.iter().map(|side| Some(side.contest)).chain([None]) {
+                self.add_to_query(&part, slice, contest, now);
             }
         }
     }
 
     /// Stores what each origin adds to the more trusted and earlier ones, so that its day can still be dropped.
     fn add_to_query(&mut self, part: &Participation, slice: Slice, contest: Option<Contest>, now: Timestamp) {
-        let origins: BTreeSet<_> = part.reactions.iter().map(|reaction| reaction.origin.get()).chain([None]).collect();
+        let origins: BTreeSet<_> = part.reactions.iter().map(|reaction| Some(reaction.origin)).chain([None]).collect();
         let mut before = ExperimentTally::default();
 
         for origin in origins {

@@ -13,10 +13,10 @@ use crate::limits::{
     EVIDENCE_COUNTERS_MAX, EVIDENCE_FORGOTTEN_MAX, EVIDENCE_SINGLE_DAYS, EVIDENCE_SINGLE_DAYS_MIN, EVIDENCE_SLACK,
     STRATA_PER_TENANT,
 };
-use crate::profile::tallies::counts::{Counter, Counts, add_at};
+use crate::profile::tallies::counts::{Counter, Counts, add_at, is_supported};
 use crate::profile::tallies::evidence_rules::{Rules, Source};
 use crate::profile::tallies::receptions::{FeatureBins, Receptions};
-use crate::profile::tallies::strata::{Contribution, StratumKey, Support};
+use crate::profile::tallies::strata::{Change, Contribution, StratumKey, Support};
 use crate::time::Day;
 
 /// The number of propositions that were shown, and how many of them had a positive outcome.
@@ -151,32 +151,31 @@ impl Evidence {
         let Some(period) = self.period_for(seen.source, seen.day).filter(|_| has_room) else { return };
 
         self.strata.insert(seen.place);
-        if !seen.is_conversion() {
-            return self.count(period, |counts, times| add_at(&mut counts.strata, seen.place, seen.cohorts(), times));
-        }
-
-        // After a merge or a handover, the former count is on another shard, and stays there.
-        let former = (seen.place, Support { origins: seen.former.clone(), elsewhere: Box::default() });
-        let counted = self.periods.get(&period).and_then(|counts| counts.conversions.get(&former));
-        let arm = counted.map(|cohorts| if seen.control { cohorts.control } else { cohorts.treated });
-        let mut elsewhere = seen.former.clone();
-        if arm.is_some_and(|arm| arm.converted > 0) {
-            self.count_conversion(period, seen, former.1, -1);
-            elsewhere = Box::default();
-        }
-        self.count_conversion(period, seen, Support { origins: seen.origins.clone(), elsewhere }, 1);
+        let sign = match &seen.change {
+            Change::Enrollment => 1,
+            Change::Withdrawal => -1,
+            Change::Conversion { former, origins } => {
+                self.count_conversion(period, seen, former, -1);
+                return self.count_conversion(period, seen, origins, 1);
+            }
+        };
+        self.count(period, |counts, times| add_at(&mut counts.strata, seen.place, seen.cohorts(), sign * times));
     }
 
     /// Adds a conversion with this `support` to its period and to the weighted sum. A `sign` of -1 removes it.
-    fn count_conversion(&mut self, period: Period, seen: &Contribution, support: Support, sign: i64) {
+    fn count_conversion(&mut self, period: Period, seen: &Contribution, support: &Support, sign: i64) {
+        if support.is_empty() {
+            return;
+        }
+
         let rules = &self.head.rules;
-        if support.counts(&rules.dropped_reports) {
+        if is_supported(support, &rules.dropped_reports) {
             let times = sign * i64::from(period.weight(rules));
             add_at(&mut Arc::make_mut(&mut self.weighted).strata, seen.place, seen.cohorts(), times);
         }
 
         let counts = Arc::make_mut(self.periods.entry(period).or_default());
-        add_at(&mut counts.conversions, (seen.place, support), seen.cohorts(), sign);
+        add_at(&mut counts.conversions, (seen.place, support.clone()), seen.cohorts(), sign);
         self.head.changes += 1;
     }
 
@@ -386,8 +385,11 @@ mod tests {
             phase: Phase(7),
             source: Source::Known,
             day: Day(day),
-            origins: converted.then_some(origin).into_iter().collect(),
-            former: Box::default(),
+            change: if converted {
+                Change::Conversion { former: Box::default(), origins: [origin].into() }
+            } else {
+                Change::Enrollment
+            },
         }
     }
 

@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 
 use crate::limits::EXPERIMENT_REVENUE_MAX;
 use crate::model::settings::currency::Currencies;
-use crate::profile::tallies::experiments::{EVERY_OFFER, Participation, Reaction, Slice};
+use crate::profile::tallies::experiments::{Participation, Reaction, Slice};
 use crate::profile::tallies::phases::{Contest, Phase};
 use crate::time::Timestamp;
 
@@ -129,11 +129,7 @@ impl ExperimentTally {
         if offer.is_some_and(|offer| !part.began_with(offer, now)) {
             return;
         }
-        let is_asked = |reaction: &&Reaction| {
-            offer.is_none_or(|offer| [offer, EVERY_OFFER].contains(&reaction.offer))
-                && outcome.is_none_or(|asked| reaction.outcome == asked)
-        };
-        let asked = || part.reactions.iter().filter(is_asked);
+        let asked = || part.reactions.iter().filter(|reaction| slice.covers(reaction));
         let is_hit = |reaction: &Reaction| outcome.is_some() || reaction.positive;
         let revenue = asked().fold(0_i64, |sum, reaction| sum.saturating_add(reaction.value.0));
         let revenue = i128::from(revenue.clamp(-EXPERIMENT_REVENUE_MAX, EXPERIMENT_REVENUE_MAX));

@@ -13,25 +13,19 @@ use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::collections::SortDyn;
-use crate::keys::{Micros, OfferKey, OutcomeKey, SiteRowKey};
-use crate::limits::{
-    EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MODELS_MAX, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT,
-    RETENTION_MS,
-};
+use crate::keys::{Micros, OfferKey, OutcomeKey};
+use crate::limits::{EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MODELS_MAX, RETENTION_MS};
 use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::model::settings::currency::{Currencies, Currency};
 use crate::profile::command::trust::Trust;
 use crate::profile::records::Origin;
 use crate::profile::tallies::evidence_rules::{Provenance, Source};
 use crate::profile::tallies::phases::{Contest, Phase, Side};
-use crate::profile::tallies::strata::{Contribution, Stratum, StratumKey};
+use crate::profile::tallies::strata::{Change, Contribution, Stratum, StratumKey};
 use crate::time::{DAY_MS, Day, Timestamp};
 
 /// The offer of the reaction to an order, which counts for each offer that the customer was enrolled with.
 pub(crate) const EVERY_OFFER: OfferKey = OfferKey(u32::MAX);
-/// The offer of the reactions that a full participation cannot keep by offer.
-pub(crate) const OTHER_OFFERS: OfferKey = OfferKey(u32::MAX - 1);
-
 /// Identifies an experiment within its tenant: XXH3-64 of the experiment's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct ExperimentId(pub u64);
@@ -94,7 +88,7 @@ pub struct Participation {
 /// One report that lets a customer count as converted for uplift, unless its origin is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Conversion {
-    /// The offer, or `EVERY_OFFER` for a purchase event.
+    /// The offer, or `EVERY_OFFER` for an order.
     pub(crate) offer: OfferKey,
     /// The hash of the order, whose origin changes when a more trusted source reports it.
     pub(crate) order: Option<NonZeroU64>,
@@ -130,51 +124,18 @@ pub(crate) struct Heard {
 /// A customer's outcomes of one type for one offer, within an experiment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Reaction {
-    /// The offer. Once a participation has `REACTIONS_PER_EXPERIMENT` entries, the outcomes that would need a new entry
-    /// are summed under `OTHER_OFFERS`.
+    /// The offer, or `EVERY_OFFER` for orders.
     pub offer: OfferKey,
     /// The key of the outcome.
     pub outcome: OutcomeKey,
-    /// The source and the day of these outcomes. Once half of the entries are used, it is unknown for further ones.
-    pub origin: PackedOrigin,
+    /// The source and the day of these outcomes.
+    pub origin: Origin,
     /// True if at least one of these outcomes was positive when it was recorded.
     pub positive: bool,
     /// Number of times the outcome occurred.
     pub times: u32,
     /// Total value of these outcomes.
     pub value: Micros,
-}
-
-/// An [`Origin`] in five bytes, so that a full profile stays readable: the kind of caller (2 bits), the site (22 bits) and the day.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct PackedOrigin([u8; 5]);
-
-impl PackedOrigin {
-    pub(crate) const UNKNOWN: PackedOrigin = PackedOrigin([0; 5]);
-    const SITE_MAX: u32 = (1 << 22) - 1;
-
-    pub(crate) fn new(Origin { source, day }: Origin) -> Self {
-        let (kind, site) = match source {
-            Trust::Key => (1_u64, 0),
-            Trust::Token(site) => (2, site.0),
-            Trust::Anonymous(site) => (3, site.0),
-        };
-
-        let [_, _, _, bytes @ ..] = ((kind << 38) | (u64::from(site) << 16) | u64::from(day.0)).to_be_bytes();
-        if site <= Self::SITE_MAX { PackedOrigin(bytes) } else { Self::UNKNOWN }
-    }
-
-    pub(crate) fn get(self) -> Option<Origin> {
-        let bits = self.0.into_iter().fold(0, |bits: u64, byte| (bits << 8) | u64::from(byte));
-        let site = SiteRowKey((bits >> 16) as u32 & Self::SITE_MAX);
-        let source = match bits >> 38 {
-            0 => return None,
-            1 => Trust::Key,
-            2 => Trust::Token(site),
-            3.. => Trust::Anonymous(site),
-        };
-        Some(Origin { source, day: Day(bits as u16) })
-    }
 }
 
 /// The part of an experiment that a query covers. An empty slice covers the whole experiment.
@@ -191,6 +152,14 @@ pub struct Slice {
 /// A profile's participations in experiments, sorted by experiment id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode)]
 pub struct Experiments(Vec<Participation>);
+
+impl Slice {
+    /// Returns true if the query counts these outcomes.
+    pub(crate) fn covers(self, reaction: &Reaction) -> bool {
+        self.offer.is_none_or(|offer| [offer, EVERY_OFFER].contains(&reaction.offer))
+            && self.outcome.is_none_or(|outcome| reaction.outcome == outcome)
+    }
+}
 
 impl Conversion {
     fn is_for(&self, window: &Opened) -> bool {
@@ -235,7 +204,6 @@ impl Participation {
         !self.windows.is_empty()
             && self.sides.len() <= MODELS_MAX
             && self.windows.windows(2).all(|pair| pair[0].offer < pair[1].offer)
-            && self.reactions.len() <= REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT
             && self.reactions.windows(2).all(|pair| key(&pair[0]) < key(&pair[1]))
     }
 
@@ -286,7 +254,7 @@ impl Participation {
         let place = StratumKey { model, offer: window.offer, stratum: number };
         let Participation { control, phase, source, .. } = *self;
         let day = Day::of(window.at);
-        Some(Contribution { place, control, phase, source, day, origins: Box::default(), former: Box::default() })
+        Some(Contribution { place, control, phase, source, day, change: Change::Enrollment })
     }
 
     /// Notes a report at time `at` if it `is_measured`, and gives earlier reports of its order its origin.
@@ -310,7 +278,7 @@ impl Participation {
             let former = window.origins_in(&before);
             let origins = window.origins_in(&self.conversions);
             let enrolled = self.contribution(window).filter(|_| origins != former)?;
-            Some(Contribution { origins, former, ..enrolled })
+            Some(Contribution { change: Change::Conversion { former, origins }, ..enrolled })
         };
         self.windows.iter().filter(|window| window.first).filter_map(change).collect()
     }
@@ -322,7 +290,7 @@ impl Participation {
 
     /// Returns the participation without the outcomes whose origin `is_dropped`.
     pub(crate) fn without(&self, is_dropped: impl Fn(Origin) -> bool) -> Cow<'_, Self> {
-        let stays = |reaction: &Reaction| !reaction.origin.get().is_some_and(&is_dropped);
+        let stays = |reaction: &Reaction| !is_dropped(reaction.origin);
         let mut part = Cow::Borrowed(self);
         if !self.reactions.iter().all(stays) {
             part.to_mut().reactions.retain(stays);
@@ -334,39 +302,57 @@ impl Participation {
         self.reactions.binary_search_by_key(&key(&reaction), key)
     }
 
-    fn hear(&mut self, mut heard: Reaction) {
-        let is_crowded = self.reactions.len() >= REACTIONS_PER_EXPERIMENT / 2
-            || self.reactions.iter().any(|known| known.origin == PackedOrigin::UNKNOWN);
-        if is_crowded && self.find(heard).is_err() {
-            heard.origin = PackedOrigin::UNKNOWN;
-        }
-        if self.reactions.len() >= REACTIONS_PER_EXPERIMENT && self.find(heard).is_err() {
-            heard.offer = OTHER_OFFERS;
-        }
-
-        let Reaction { positive, times, value, .. } = heard;
+    fn hear(&mut self, heard: Reaction) {
         match self.find(heard) {
             Ok(place) => {
                 let known = &mut self.reactions[place];
-                known.positive |= positive;
-                known.times = known.times.saturating_add(times);
-                known.value = Micros(known.value.0.saturating_add(value.0));
+                known.positive |= heard.positive;
+                known.times = known.times.saturating_add(heard.times);
+                known.value = Micros(known.value.0.saturating_add(heard.value.0));
             }
-            Err(place) if self.reactions.len() < REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT => {
-                self.reactions.insert(place, heard);
-            }
-            // More kinds than a tenant can have.
-            Err(_) => {}
+            Err(place) => self.reactions.insert(place, heard),
         }
     }
 
+    /// Returns the changes that take the customer's enrollment and conversions out of the uplift counters.
+    fn withdrawals(&self) -> Vec<Contribution> {
+        let mut changes = Vec::new();
+        for window in self.windows.iter().filter(|window| window.first) {
+            let Some(counted) = self.contribution(window) else { continue };
+            let former = window.origins_in(&self.conversions);
+            if !former.is_empty() {
+                changes
+                    .push(Contribution { change: Change::Conversion { former, origins: Box::default() }, ..counted });
+            }
+            changes.push(Contribution { change: Change::Withdrawal, ..counted });
+        }
+        changes
+    }
+
+    /// Lets the outcomes of a `later` participation of the same person convert in this one. Its orders follow with their facts.
+    fn inherit_conversions(&mut self, later: &Participation) -> Vec<Contribution> {
+        let mut changes = Vec::new();
+        for &Reaction { offer, outcome, origin, .. } in
+            later.reactions.iter().filter(|known| known.offer != EVERY_OFFER)
+        {
+            let own = later.windows.iter().find(|window| window.offer == offer).map(|window| window.at);
+            if let Some(at) = own.or(later.began()).filter(|_| self.measures(outcome)) {
+                changes.extend(self.convert(Conversion { offer, order: None, origin }, true, at));
+            }
+        }
+        changes
+    }
+
     /// Merges two participations of one person in the same experiment. The earlier one determines the arm, the phase
-    /// and the offers that count as proposed at enrollment.
-    fn take_in(&mut self, other: Participation) {
+    /// and the offers that count as proposed at enrollment. Returns the changes of the uplift counters.
+    fn take_in(&mut self, other: Participation) -> Vec<Contribution> {
         let mut later = other;
         if later.began() < self.began() {
             std::mem::swap(self, &mut later);
         }
+        let mut changes = later.withdrawals();
+        changes.extend(self.inherit_conversions(&later));
+
         self.moved |= later.moved;
         self.currencies = self.currencies.with(later.currencies);
         self.note_moves(later.control, &later.sides);
@@ -376,10 +362,11 @@ impl Participation {
             }
         }
         later.reactions.into_iter().for_each(|heard| self.hear(heard));
+        changes
     }
 }
 
-fn key(reaction: &Reaction) -> (OfferKey, OutcomeKey, PackedOrigin) {
+fn key(reaction: &Reaction) -> (OfferKey, OutcomeKey, Origin) {
     (reaction.offer, reaction.outcome, reaction.origin)
 }
 
@@ -512,7 +499,7 @@ impl Experiments {
             if part.measures(outcome) {
                 converted.extend(part.convert(Conversion { offer, order: None, origin }, true, at));
             }
-            part.hear(Reaction { offer, outcome, origin: PackedOrigin::new(origin), positive, times: 1, value });
+            part.hear(Reaction { offer, outcome, origin, positive, times: 1, value });
         }
         converted
     }
@@ -548,12 +535,7 @@ impl Experiments {
     /// Undoes an [`Experiments::count`].
     pub(crate) fn retract(&mut self, experiment: ExperimentId, reaction: Reaction) {
         let Some(part) = self.0.iter_mut().find(|part| part.experiment == experiment) else { return };
-        let entries = [
-            reaction,
-            Reaction { origin: PackedOrigin::UNKNOWN, ..reaction },
-            Reaction { offer: OTHER_OFFERS, origin: PackedOrigin::UNKNOWN, ..reaction },
-        ];
-        let Some(place) = entries.into_iter().find_map(|entry| part.find(entry).ok()) else { return };
+        let Ok(place) = part.find(reaction) else { return };
 
         let known = &mut part.reactions[place];
         known.times = known.times.saturating_sub(reaction.times);
@@ -563,14 +545,17 @@ impl Experiments {
         }
     }
 
-    /// Adds the participations of another profile of the same person. The caller must check the limits afterward.
-    pub(crate) fn take_in(&mut self, other: Experiments) {
+    /// Adds the participations of another profile of the same person. Returns the changes of the uplift counters.
+    /// The caller must check the limits afterward.
+    pub(crate) fn take_in(&mut self, other: Experiments) -> Vec<Contribution> {
+        let mut changes = Vec::new();
         for part in other.0 {
             match self.0.binary_search_by_key(&part.experiment, |of| of.experiment) {
-                Ok(place) => self.0[place].take_in(part),
+                Ok(place) => changes.extend(self.0[place].take_in(part)),
                 Err(place) => self.0.insert(place, part),
             }
         }
+        changes
     }
 
     /// Returns true if one profile can hold these experiments and their windows.
@@ -595,16 +580,14 @@ impl Experiments {
         self.0.shrink_to_fit();
     }
 
-    /// Returns the size of the conversions, in bytes. They count against the quota `factBytes`.
-    pub(crate) fn conversion_weight(&self) -> usize {
-        self.0.iter().map(|part| size_of_val(&*part.conversions)).sum()
+    /// Returns the size of the reactions and conversions, in bytes. They count against the quota `factBytes`.
+    pub(crate) fn outcome_weight(&self) -> usize {
+        self.0.iter().map(|part| size_of_val(&*part.reactions) + size_of_val(&*part.conversions)).sum()
     }
 
-    /// Returns an upper bound on the decoded size of all participations without their conversions, in bytes.
+    /// Returns an upper bound on the decoded size of all participations without their outcomes, in bytes.
     pub(crate) fn weight(&self) -> usize {
-        let lists = |part: &Participation| {
-            size_of_val(&*part.sides) + size_of_val(&*part.windows) + size_of_val(&*part.reactions)
-        };
+        let lists = |part: &Participation| size_of_val(&*part.sides) + size_of_val(&*part.windows);
         size_of_val(&*self.0) + self.0.iter().map(lists).sum::<usize>()
     }
 }

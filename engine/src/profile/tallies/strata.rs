@@ -5,7 +5,6 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{ModelKey, OfferKey, OutcomeKey};
 use crate::profile::records::Origin;
-use crate::profile::records::dropped::Drops;
 use crate::profile::tallies::counts::Counter;
 use crate::profile::tallies::evidence_rules::Source;
 use crate::profile::tallies::phases::Phase;
@@ -71,34 +70,27 @@ pub struct Contribution {
     pub source: Source,
     /// The day of the decision that enrolled the customer.
     pub day: Day,
-    /// The origins of the reports of the customer's conversion, sorted. Empty if the customer was just enrolled.
-    pub origins: Box<[Origin]>,
-    /// The origins under which the conversion has counted so far.
-    pub former: Box<[Origin]>,
+    /// The change to the counter.
+    pub change: Change,
 }
 
-/// The reports that a conversion rests on. It counts for as long as one of their origins is not dropped.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub(crate) struct Support {
-    pub(crate) origins: Box<[Origin]>,
-    /// The origins under which another shard counts the conversion. It counts here only once they are all dropped.
-    pub(crate) elsewhere: Box<[Origin]>,
-}
+/// The origins of the reports that a conversion rests on, sorted. It counts for as long as one of them is not dropped.
+pub type Support = Box<[Origin]>;
 
-impl Support {
-    pub(crate) fn counts(&self, drops: &Drops) -> bool {
-        self.has_origin(drops) && self.elsewhere.iter().all(|origin| drops.covers(*origin))
-    }
-
-    /// Returns true if `drops` leaves one of the conversion's origins.
-    pub(crate) fn has_origin(&self, drops: &Drops) -> bool {
-        self.origins.iter().any(|origin| !drops.covers(*origin))
-    }
-
-    /// Returns the number of origins.
-    pub(crate) fn size(&self) -> usize {
-        self.origins.len() + self.elsewhere.len()
-    }
+/// A change to an uplift counter. What it takes back may have been counted on another shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// The customer was enrolled.
+    Enrollment,
+    /// The customer has turned out to be a person who was enrolled earlier.
+    Withdrawal,
+    /// The customer's conversion has other reports now. An empty list stands for no conversion.
+    Conversion {
+        /// The origins under which the conversion has counted so far.
+        former: Support,
+        /// The origins under which it counts from now on.
+        origins: Support,
+    },
 }
 
 impl Cohort {
@@ -148,9 +140,9 @@ impl Counter for Cohorts {
 }
 
 impl Contribution {
-    /// Returns true for a conversion, and false for an enrollment.
+    /// Returns true if the change is about a conversion.
     pub(crate) fn is_conversion(&self) -> bool {
-        !self.origins.is_empty()
+        matches!(self.change, Change::Conversion { .. })
     }
 
     /// Returns the amounts that this enrollment or conversion adds to its uplift counter.

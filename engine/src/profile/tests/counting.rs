@@ -55,7 +55,7 @@ fn feeds(now: Timestamp, of: u32, number: i64) -> Vec<Feed> {
         group: group(of),
         number: Micros(number),
         is_value: true,
-        window: window(metric, now),
+        window: if (1..=3).contains(&metric) { Window::Rolling { ms: 32 * DAY_MS } } else { window(metric, now) },
     };
     (0..METRICS).map(feed).collect()
 }
@@ -76,7 +76,7 @@ fn run(state: &mut ShardState, command: &ShardCommand) -> Outcome {
 fn tally(reader: &impl StateReader, metric: u32, of: u32, now: Timestamp) -> Option<Tally> {
     let metrics = reader.profile(&ann()).and_then(Profile::metrics)?;
     let offer = group(of).offer;
-    metrics.tally(MetricKey(metric), GENERATION, &GroupRef { offer, ..GroupRef::default() }, now, None)
+    metrics.tally(MetricKey(metric), GENERATION, &GroupRef { offer, ..GroupRef::default() }, now, window(metric, now))
 }
 
 /// Tallies the events in the window of `metric` at `now`.
@@ -93,7 +93,7 @@ fn added_up(past: &[(Timestamp, u32, i64)], metric: u32, of: u32, now: Timestamp
     let sum = numbers.iter().map(|number| i128::from(*number)).sum();
     let least = Micros(*least);
     let most = Micros(*most);
-    let settled = (!matches!(window, Window::Rolling { .. })).then_some((least, most));
+    let settled = (window == Window::Lifetime).then_some((least, most));
     Some(Tally { count: numbers.len() as u64, sum, least, most, settled })
 }
 
@@ -222,7 +222,10 @@ fn full_metrics_refuse_a_new_group_and_forget_none() {
 
     let metrics = state.profile(&ann()).and_then(Profile::metrics).unwrap();
     assert_eq!(metrics.series().len(), accepted as usize * 100);
-    assert_eq!(metrics.tally(MetricKey(7), GENERATION, &GroupRef::of(&feed(0).group), START, None).unwrap().count, 2);
+    assert_eq!(
+        metrics.tally(MetricKey(7), GENERATION, &GroupRef::of(&feed(0).group), START, Window::Lifetime).unwrap().count,
+        2
+    );
     assert_eq!(ShardState::decode_chunks(state.encode_chunks()).unwrap().hash(), state.hash());
 }
 

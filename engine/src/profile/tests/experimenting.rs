@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use crate::keys::*;
 use crate::learn::Tallies;
-use crate::limits::{EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, RETENTION_MS};
+use crate::limits::{EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, RETENTION_MS};
 use crate::model::settings::Sentiment;
 use crate::profile::apply::{Outcome, Responded, apply};
 use crate::profile::command::*;
@@ -16,7 +16,7 @@ use crate::profile::store::overlay::Overlay;
 use crate::profile::store::shard::ShardState;
 use crate::profile::tallies::evidence_rules::Source;
 use crate::profile::tallies::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
-use crate::profile::tallies::experiments::{Enrollment, ExperimentId, Experiments, OTHER_OFFERS, Slice};
+use crate::profile::tallies::experiments::{Enrollment, ExperimentId, Experiments, Slice};
 use crate::profile::tallies::phases::Phase;
 use crate::profile::tallies::strata::{Cohort, Cohorts, Stratum, StratumKey};
 use crate::time::{DAY_MS, HOUR_MS, Timestamp};
@@ -522,9 +522,9 @@ fn a_profile_at_its_limits_takes_part_in_no_more_and_what_it_takes_part_in_goes_
 }
 
 #[test]
-fn what_is_not_kept_by_offer_any_more_counts_in_the_whole() {
+fn each_of_many_offers_keeps_its_own_outcomes() {
     let spring = experiment(0);
-    let many = REACTIONS_PER_EXPERIMENT as u32;
+    let many = 512;
     let mut state = enrolled(&[(spring, (0..many + 40).collect(), 30)]);
     for offer in (0..many + 40).chain(0..3) {
         let key = u128::from(offer) + if offer < 3 { u128::from(state.hash()) } else { 0 };
@@ -535,11 +535,6 @@ fn what_is_not_kept_by_offer_any_more_counts_in_the_whole() {
         let slice = Slice { offer: Some(OfferKey(offer)), outcome: None, source: None };
         total(&state, spring, slice).treatment.revenue
     };
-    assert_eq!((of(0), of(3), of(many + 39)), (2, 1, 0));
-    let parts = state.profile(&id(0)).and_then(Profile::experiments).unwrap().participations();
-    assert_eq!(
-        (parts[0].reactions.len(), parts[0].reactions[many as usize].offer, parts[0].reactions[many as usize].times),
-        (REACTIONS_PER_EXPERIMENT + 1, OTHER_OFFERS, 40)
-    );
+    assert_eq!((of(0), of(3), of(many + 39)), (2, 1, 1));
     assert_eq!(ShardState::decode_chunks(state.encode_chunks()).unwrap().hash(), state.hash());
 }

@@ -19,7 +19,7 @@ use crate::profile::ledger::facts::{Message, Order, RefundId};
 use crate::profile::ledger::offer_facts::{OutcomeFact, PropositionFact};
 use crate::profile::records::{Dimensions, LoggedSelection};
 use crate::profile::state::keyed::Keyed;
-use crate::profile::state::suppression::{ErasedOrder, Heirs};
+use crate::profile::state::suppression::{ErasedKind, ErasedOrder, Heirs};
 use crate::profile::state::*;
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::shard::ShardState;
@@ -615,7 +615,15 @@ fn a_profile_beyond_every_reserve_takes_an_opt_out_and_does_not_grow() {
 #[test]
 fn a_profile_with_too_many_orders_still_takes_reserved_orders_and_early_refunds() {
     let until = NOW.plus_ms(DAY_MS);
-    let erased = (1..16_384).map(|hash| ErasedOrder { hash, until, is_undone: false, heirs: Heirs::All });
+    let erased = (1..16_384).map(|hash| ErasedOrder {
+        hash,
+        until,
+        refunded: Micros(0),
+        fingerprint: 0,
+        lacks_refund_ids: true,
+        kind: ErasedKind::Counted,
+        heirs: Heirs::All,
+    });
     let mut state = ShardState::new();
     state.put_profile(&ann(), Profile::suppression(&[], &Vec::from_iter(erased)));
 
@@ -650,5 +658,9 @@ fn a_profile_with_too_many_orders_still_takes_reserved_orders_and_early_refunds(
 
     let ProfileId { tenant, customer } = ann();
     run(&mut state, NOW, ShardOp::DeleteProfile { tenant, customer, unlinked: Vec::new() });
-    assert_eq!(state.profile(&ann()).unwrap().erased_orders().len(), 16_385);
+    assert_eq!(
+        state.profile(&ann()).unwrap().erased_orders().len(),
+        16_387,
+        "two more orders, and the two hashes of a refund"
+    );
 }

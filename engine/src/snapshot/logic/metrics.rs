@@ -4,25 +4,36 @@
 use std::sync::Arc;
 
 use crate::catalog::TenantCatalog;
+use crate::catalog::caps::effective_window;
 use crate::keys::{CategoryKey, ChannelKey, MetricKey, OfferKey};
 use crate::model::metric::{Aggregation, Dimension};
+use crate::model::offer::{CapPer, CapWindow};
 use crate::model::{Entity, metric::BehavioralMetric};
+use crate::primitives::counting::{Window, cap_window};
 use crate::profile::state::Profile;
 use crate::profile::state::metrics::{GroupRef, aggregate};
-use crate::time::Timestamp;
+use crate::profile::state::view::Instant;
+use crate::time::CalendarFrame;
 use crate::value::Value;
 
 /// A behavioral metric that is not archived.
 #[derive(Clone, Debug)]
 pub struct Metric {
     pub(crate) key: MetricKey,
-    /// The length of the window, if it rolls.
-    pub(crate) rolling_ms: Option<i64>,
+    per: CapPer,
+    window: CapWindow,
     generation: u32,
     aggregation: Aggregation,
     by_offer: bool,
     by_category: bool,
     by_channel: bool,
+}
+
+impl Metric {
+    /// Returns the metric's window. `frame` gives the customer's current day, week and month.
+    pub(crate) fn window_in(&self, frame: &CalendarFrame) -> Window {
+        cap_window(self.per, self.window, frame)
+    }
 }
 
 /// A reference from a compiled expression to a metric, or to one group of a metric.
@@ -40,7 +51,8 @@ pub(crate) fn compile(catalog: &TenantCatalog) -> Box<[Metric]> {
         let by = |dimension: &Dimension| row.body.group_by.contains(dimension);
         Metric {
             key: row.key,
-            rolling_ms: row.body.rolling_ms(),
+            per: row.body.per,
+            window: effective_window(row.body.per, row.body.window),
             generation: row.body.generation,
             aggregation: row.body.aggregation,
             by_offer: by(&Dimension::Offer),
@@ -64,7 +76,8 @@ pub struct Measures<'a> {
     /// The metrics that may be read from the profile; `None` allows all. Other metrics read as for a new customer.
     pub(crate) readable: Option<&'a [MetricKey]>,
     pub(crate) channel: Option<ChannelKey>,
-    pub(crate) now: Timestamp,
+    /// The time of the request, with the customer's calendar; `None` only without a profile.
+    pub(crate) at: Option<&'a Instant>,
 }
 
 impl Measures<'_> {
@@ -88,8 +101,9 @@ impl Measures<'_> {
         };
         // Nothing is counted under no category or no channel.
         let known = self.profile.and_then(Profile::metrics).filter(|_| !self.hides(metric.key));
-        let tally =
-            known.and_then(|known| known.tally(metric.key, metric.generation, &group, self.now, metric.rolling_ms));
+        let tally = known.zip(self.at).and_then(|(known, at)| {
+            known.tally(metric.key, metric.generation, &group, at.now, metric.window_in(&at.frame))
+        });
         aggregate(metric.aggregation, tally)
     }
 }

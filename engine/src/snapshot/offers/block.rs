@@ -211,9 +211,10 @@ pub struct CapPlan {
     pub paced: bool,
     /// Duration of a reservation, in seconds.
     pub reservation_seconds: Option<u32>,
-    /// For a profile cap that was added to an existing offer, the key of that offer: the customer's earlier history
-    /// with the offer counts toward the cap (backfill). `None` for other caps.
-    pub backfill: Option<OfferKey>,
+    /// The key of the cap's offer.
+    pub offer: OfferKey,
+    /// True for a profile cap that was added to an existing offer, so that the customer's earlier history counts toward it.
+    pub is_backfilled: bool,
     /// True if fully refunded orders do not count when the customer's earlier history is counted toward the cap.
     pub return_on_refund: bool,
     /// True if the cap's units are the offer's personal codes. A customer needs only one.
@@ -335,7 +336,7 @@ pub struct OfferBlock {
     pub(crate) caps: Lists<CapPlan>,
     /// Each profile cap's key, offer position and index in `caps`, sorted by key.
     pub(crate) cap_of: Arc<[(CapKey, u32, u32)]>,
-    /// True if any cap also counts history from before the cap was added; see [`CapPlan::backfill`].
+    /// True if any cap also counts history from before the cap was added; see [`CapPlan::is_backfilled`].
     pub(crate) has_backfills: bool,
     /// The positions of the offers that have a profile cap with a limit of 0.
     pub(crate) closed: Arc<[u32]>,

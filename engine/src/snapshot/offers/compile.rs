@@ -107,7 +107,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         eligibility,
         fields: Box::default(),
         cap_of: places(&caps, |cap: &CapPlan| (cap.scope == CapScope::Profile).then_some(cap.cap)),
-        has_backfills: caps.items().iter().any(|cap| cap.backfill.is_some()),
+        has_backfills: caps.items().iter().any(|cap| cap.is_backfilled),
         has_paced_caps: caps.items().iter().any(|cap| cap.paced),
         closed: capped(|cap| cap.scope == CapScope::Profile && cap.limit == 0).collect(),
         global_caps: Bits::of(len, capped(|cap| cap.scope == CapScope::Global)).if_any().map(Arc::new),
@@ -355,7 +355,8 @@ fn plan_cap(catalog: &TenantCatalog, offer: OfferKey, cap: &CapDefinition) -> Ca
         strict: cap.enforcement == Enforcement::Strict && !cap.count_on.is_redemption(),
         paced: cap.pacing != Pacing::Asap,
         reservation_seconds: cap.reservation_seconds,
-        backfill: cap.is_backfilled.then_some(offer),
+        offer,
+        is_backfilled: cap.is_backfilled,
         return_on_refund: cap.return_on_refund,
         gives_codes: cap.origin == CapOrigin::Codes,
     }

@@ -143,9 +143,12 @@ pub(super) async fn run(client: &Client, directory: &Path, has_history: bool) ->
         writeln!(out, "{}: lines written: {lines}", directory.join(name).display())?;
     }
     if !has_history {
-        writeln!(out, "Caps and policies start at zero after an import. Export with --history to keep their counts.")?;
+        writeln!(
+            out,
+            "Caps and policies start at zero after an import. Export with --history to keep their counts, and aliases."
+        )?;
     }
-    Ok(writeln!(out, "Not exported: spent budgets and aliases. A backup has them.")?)
+    Ok(writeln!(out, "Not exported: spent budgets, and the links of visitors. A backup has them.")?)
 }
 
 impl Export<'_> {
@@ -155,7 +158,7 @@ impl Export<'_> {
         let (from, until) = self.write_profiles().await?;
 
         for customer in merge_targets(self.client, from, until).await? {
-            let path = format!("/profiles?history={}&customerId={}", self.has_history, segment(&customer));
+            let path = format!("/profiles?history={}&customerId={}", self.has_history, query_escaped(&customer));
             let page: ProfilePage = typed(&retry(|| self.client.get(&path)).await?)?;
             page.items.into_iter().try_for_each(|profile| self.write_profile(profile))?;
         }
@@ -206,7 +209,7 @@ impl Export<'_> {
             let from = *first.get_or_insert(read_at);
             page.items.into_iter().try_for_each(|profile| self.write_profile(profile))?;
             let Some(cursor) = page.next_cursor else { return Ok((from, read_at)) };
-            path = format!("{start}&cursor={}", segment(&cursor));
+            path = format!("{start}&cursor={}", query_escaped(&cursor));
         }
     }
 

@@ -9,6 +9,9 @@ pub type Offer = &'static str;
 /// The id of a message, an order or a refund. A decision has the key of the message that asked for it.
 pub type Key = u32;
 
+/// An order's revenue for each offer; `None` for an offer that it has not converted.
+pub type Revenues = [Option<i64>; 2];
+
 /// One report of a fact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -62,7 +65,7 @@ pub enum Fact {
     Erasure,
     /// An id, order or redemption of an erased person. The ledger derives this entry from the erasure.
     Erased(Trace),
-    /// A redemption has shown that the order used the offer's code. The ledger derives this entry, also from a repeat after an erasure.
+    /// A redemption has shown that the order used the offer's code. The ledger derives this entry.
     CodeUse { order: Key, offer: Offer },
     /// The catalog was edited in a way that changes no number.
     Edit,
@@ -73,10 +76,12 @@ pub enum Fact {
 pub enum Trace {
     /// An id, whose earlier history is not imported again.
     Id(Customer),
-    /// An order.
-    Order(Key),
     /// An order that not only pages have reported.
-    ConfirmedOrder(Key),
+    Order(Key),
+    /// An order that has converted an offer, the revenue that its refunds have taken back, and its revenues before them.
+    Conversion(Key, i64, Revenues),
+    /// A refund of such an order.
+    Refund(Key),
     /// An order's use of an offer's code.
     Redemption(Key, Offer),
     /// Such a use that was undone.

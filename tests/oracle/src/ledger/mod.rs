@@ -16,7 +16,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-pub use facts::{Action, Arm, Claim, Customer, Entry, Fact, Key, Offer, Source, Trace};
+pub use facts::{Action, Arm, Claim, Customer, Entry, Fact, Key, Offer, Revenues, Source, Trace};
 pub use numbers::{BIKE, CONTACT_LIMIT, COST_PER_ACTION, EXCHANGE_RATE, KIT, Numbers, OFFERS};
 use person::Person;
 
@@ -28,6 +28,8 @@ pub struct Ledger {
     erased: Vec<Vec<Entry>>,
     /// The messages of pages beyond their daily limits. A retry of one counts nothing either.
     uncounted: Vec<Entry>,
+    /// The refunds that merged ids have brought for erased orders.
+    late_refunds: Numbers,
 }
 
 impl Ledger {
@@ -48,6 +50,7 @@ impl Ledger {
         let customers = match entry.fact {
             Fact::Erasure => return self.erase(entry),
             Fact::OptIn { offer } => return self.opt_in(entry.customer, offer),
+            Fact::Merge { from } => return self.merge(entry, from),
             Fact::Redemption { order, offer } if !redeemers(order, offer).is_empty() => Vec::new(),
             Fact::Redemption { order, offer } => return self.redeem(entry, order, offer),
             // The refund is noted under each id that has redeemed, so that a later merge does not extend it.
@@ -56,16 +59,15 @@ impl Ledger {
         };
 
         self.entries.extend(customers.into_iter().map(|customer| Entry { customer, ..entry }));
-        if matches!(entry.fact, Fact::Merge { .. }) {
-            self.drop_erased_orders(entry.customer);
-        }
     }
 
-    /// An erased redemption takes no second unit, and an erased order gets no further conversion.
+    /// An erased redemption is a repeat, and an erased order gets no further conversion.
     fn redeem(&mut self, entry: Entry, order: Key, offer: Offer) {
-        if !self.has(entry.customer, Fact::Erased(Trace::Redemption(order, offer))) {
-            self.entries.push(entry);
+        if self.has(entry.customer, Fact::Erased(Trace::Redemption(order, offer))) {
+            return;
         }
+
+        self.entries.push(entry);
         if !self.is_erased_order(entry.customer, order) {
             self.entries.push(Entry { fact: Fact::CodeUse { order, offer }, ..entry });
         }
@@ -95,7 +97,7 @@ impl Ledger {
 
     /// Returns the reports, budgets, experiment arms and training labels. They see only live facts.
     pub fn totals(&self) -> Numbers {
-        let mut numbers = Numbers::default();
+        let mut numbers = self.late_refunds.clone();
         for customer in self.customers() {
             let person = Person::new(self.entries_of(customer)).live();
             numbers.add_reports(&person);

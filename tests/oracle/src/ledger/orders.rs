@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::facts::{Arm, Claim, Fact, Key, Offer, Source};
-use super::numbers::EXCHANGE_RATE;
+use super::facts::{Arm, Claim, Fact, Key, Offer, Revenues, Source};
+use super::numbers::{EXCHANGE_RATE, OFFERS};
 use super::person::{Outcome, Person, Proposition, Time};
 
 pub(super) struct Order {
+    pub(super) id: Key,
     pub(super) time: Time,
     /// The amount after refunds.
     pub(super) net: i64,
-    /// The number of refunds that found something left to refund.
-    pub(super) refunds: usize,
+    /// The refunds that found something left to refund, each with the amount that it took.
+    pub(super) refunds: Vec<(Key, i64)>,
     /// The offers that the order counts for, best claim first. An offer can be listed again, to no effect.
     claims: Vec<(Offer, Outcome)>,
     /// The offers that a live report claims. Any other claim comes from a code, which a flyer may have brought.
@@ -28,7 +29,7 @@ struct Report {
 impl Order {
     /// Returns true unless the order was refunded in full.
     pub(super) fn stands(&self) -> bool {
-        self.net > 0 || self.refunds == 0
+        self.net > 0 || self.refunds.is_empty()
     }
 
     /// Returns the order's conversion of an offer; `None` if it does not count for the offer, or the offer was withheld.
@@ -41,10 +42,19 @@ impl Order {
         self.reported.contains(&offer)
     }
 
-    /// Only the first offer that was not withheld gets the revenue.
-    pub(super) fn revenue(&self, offer: Offer) -> i64 {
-        let mut offers = self.claims.iter().map(|(claimed, _)| *claimed);
-        if offers.find(|claimed| self.conversion(claimed).is_some()) == Some(offer) { self.net } else { 0 }
+    /// Returns the revenue before refunds that each offer gets; `None` for an offer without a conversion.
+    pub(super) fn revenues(&self) -> Revenues {
+        let revenue = |offer| if self.earner() == Some(offer) { self.net + self.refunded() } else { 0 };
+        OFFERS.map(|offer| self.conversion(offer).map(|_| revenue(offer)))
+    }
+
+    pub(super) fn refunded(&self) -> i64 {
+        self.refunds.iter().map(|(_, amount)| amount).sum()
+    }
+
+    /// Returns the offer that gets the revenue: the first that was not withheld.
+    pub(super) fn earner(&self) -> Option<Offer> {
+        self.claims.iter().map(|(claimed, _)| *claimed).find(|claimed| self.conversion(claimed).is_some())
     }
 }
 
@@ -80,14 +90,15 @@ impl Person {
         let rate = if foreign.is_some() { EXCHANGE_RATE } else { 1 };
         let mut net = foreign.or(trusted().map(|report| report.amount).max())?;
 
-        let mut refunds = 0;
+        let mut refunds = Vec::new();
         for fact in self.facts() {
-            if let Fact::Refund { order, amount, .. } = fact
+            if let Fact::Refund { order, refund, amount } = fact
                 && order == id
                 && net > 0
             {
-                net -= amount.unwrap_or(net).min(net);
-                refunds += 1;
+                let taken = amount.unwrap_or(net).min(net);
+                net -= taken;
+                refunds.push((refund, taken * rate));
             }
         }
 
@@ -95,8 +106,9 @@ impl Person {
             Fact::CodeUse { order, offer } if order == id && source == Source::Live => Some(offer),
             _ => None,
         });
-        // A page may have told of the order before the server did. A later contact has not led to it.
-        let first = reports.iter().find(|report| report.source != Source::Imported).map_or(time, |report| report.time);
+        // A later contact has not led to the order. A page cannot date a server's order back.
+        let first_of = |source| reports.iter().find(|report| report.source == source).map(|report| report.time);
+        let first = first_of(Source::Live).or(first_of(Source::Page)).unwrap_or(time);
         let named = |offer| self.proposition(named_decision(offer, reports));
 
         // A code that was used before a holdout converts, even if a report names the holdout's decision.
@@ -109,7 +121,7 @@ impl Person {
 
         let mut reported = self.claimed_offers(first, reports.iter().filter(|report| report.source == Source::Live));
         reported.retain(|offer| !named(*offer).is_some_and(|named| is_later_holdout(&named)));
-        Some(Order { time, net: net * rate, refunds, claims: claims.collect(), reported })
+        Some(Order { id, time, net: net * rate, refunds, claims: claims.collect(), reported })
     }
 
     /// Returns the offers that an order's reports name, and then those of its coupons that the person knew.

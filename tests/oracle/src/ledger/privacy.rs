@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::facts::{Customer, Entry, Fact, Key, Offer, Source, Trace};
+use super::facts::{Customer, Entry, Fact, Key, Offer, Revenues, Source, Trace};
+use super::person::Person;
 use super::{Ledger, Numbers, OFFERS};
 
 impl Ledger {
@@ -51,22 +52,47 @@ impl Ledger {
     }
 
     /// Returns true if the order was erased, and no id that was merged since has brought its own report of it.
-    pub(super) fn is_erased_order(&self, customer: Customer, order: Key) -> bool {
-        self.has(customer, Fact::Erased(Trace::Order(order))) && !self.traces(customer).contains(&Trace::Order(order))
+    pub(super) fn is_erased_order(&self, customer: Customer, id: Key) -> bool {
+        let is_report = |entry: Entry| matches!(entry.fact, Fact::Order { order, .. } if order == id);
+        self.has(customer, Fact::Erased(Trace::Order(id))) && !self.entries_of(customer).any(is_report)
     }
 
-    /// Drops a merged person's reports of the orders that have counted before an erasure, unless only pages had told of those.
-    pub(super) fn drop_erased_orders(&mut self, customer: Customer) {
-        let traces = self.traces(customer);
-        let is_erased = |trace| self.has(customer, Fact::Erased(trace));
+    /// Returns the refunded revenue of an erased order, and its revenues; `None` unless that order has converted an offer.
+    fn erased_refunds(&self, customer: Customer, id: Key) -> Option<(i64, Revenues)> {
+        let amounts = self.entries_of(customer).filter_map(|entry| match entry.fact {
+            Fact::Erased(Trace::Conversion(order, refunded, revenues)) if order == id => Some((refunded, revenues)),
+            _ => None,
+        });
+        amounts.max()
+    }
+
+    /// Unites two persons. An order that has converted before an erasure counts only with its further refunds.
+    pub(super) fn merge(&mut self, merge: Entry, from: Customer) {
+        let customer = merge.customer;
+        let orders = [customer, from].map(|id| Person::new(self.entries_of(id)).live().orders());
+        self.entries.push(merge);
+
+        for order in orders.iter().flatten().filter(|order| order.earner().is_some()) {
+            for &(refund, amount) in &order.refunds {
+                let erased = self.erased_refunds(customer, order.id);
+                let Some((refunded, revenues)) = erased.filter(|(_, revenues)| *revenues == order.revenues()) else {
+                    continue;
+                };
+                let amount = amount.min(order.net + order.refunded() - refunded);
+                if amount > 0 && !self.has(customer, Fact::Erased(Trace::Refund(refund))) {
+                    self.late_refunds.add_refund(order, amount);
+                    let traces = [Trace::Refund(refund), Trace::Conversion(order.id, refunded + amount, revenues)];
+                    self.entries.extend(traces.map(|trace| Entry { fact: Fact::Erased(trace), ..merge }));
+                }
+            }
+        }
+
         let is_repeat = |entry: &Entry| match entry.fact {
             Fact::Order { order, .. } | Fact::Refund { order, .. } | Fact::CodeUse { order, .. } => {
-                let confirmed = Trace::ConfirmedOrder(order);
-                is_erased(confirmed) || is_erased(Trace::Order(order)) && !traces.contains(&confirmed)
+                self.erased_refunds(customer, order).is_some()
             }
             _ => false,
         };
-
         let repeats: Vec<Entry> = self.entries_of(customer).filter(is_repeat).collect();
         self.entries.retain(|entry| !repeats.contains(entry));
     }
@@ -136,16 +162,19 @@ impl Ledger {
                 .all(|own| self.entries.iter().any(|other| other.fact == refund && other.customer == own.customer))
         };
         let traces = self.entries_of(customer).filter_map(|entry| match entry.fact {
-            Fact::Order { order, .. } => Some(Trace::Order(order)),
+            Fact::Order { order, .. } if entry.source != Source::Page => Some(Trace::Order(order)),
             Fact::Redemption { order, offer } => Some(Trace::Redemption(order, offer)),
             Fact::CodeRefund { order, offer } if is_undone(order, offer) => Some(Trace::CodeRefund(order, offer)),
             _ => None,
         });
-        let confirmed = self.entries_of(customer).filter_map(|entry| match entry.fact {
-            Fact::Order { order, .. } if entry.source != Source::Page => Some(Trace::ConfirmedOrder(order)),
-            _ => None,
-        });
-        traces.chain(confirmed).collect()
+        let mut traces = Vec::from_iter(traces);
+        for order in
+            Person::new(self.entries_of(customer)).live().orders().iter().filter(|order| order.earner().is_some())
+        {
+            traces.push(Trace::Conversion(order.id, order.refunded(), order.revenues()));
+            traces.extend(order.refunds.iter().map(|(refund, _)| Trace::Refund(*refund)));
+        }
+        traces
     }
 
     pub(super) fn has(&self, customer: Customer, fact: Fact) -> bool {

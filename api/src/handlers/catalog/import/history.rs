@@ -3,6 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use futures_util::future::join_all;
+use proffer_cluster::requests::Call;
+use proffer_cluster::types::error::Error;
 use proffer_engine::calendar::{Calendar, IsoDate};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::OPT_OUT;
@@ -14,8 +17,10 @@ use proffer_engine::keys::{ChannelKey, CustomerId, OfferKey, Revision, TenantId}
 use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::profile::command::measuring::{EventKind, NUMBER_MAX, micros};
 use proffer_engine::profile::command::past::{PastRecord, PastRecords, PastRequest};
+use proffer_engine::profile::command::summary::Exemptions;
 use proffer_engine::profile::ledger::facts::{OrderReport, RefundId};
 use proffer_engine::profile::ledger::readings::{Export, ExportPosition};
+use proffer_engine::profile::state::merges::Leaving;
 use proffer_engine::profile::state::view::Instant;
 use proffer_engine::time::{DAY_MS, Day, Timestamp};
 use proffer_engine::value::{Members, Value};
@@ -26,9 +31,9 @@ use crate::handlers::catalog::writing::part_written;
 use crate::handlers::customers::listing::exporter_id;
 use crate::handlers::decisions::orders::Reported;
 use crate::handlers::warnings;
-use crate::limits::TIMESTAMP_AHEAD_MS_MAX;
+use crate::limits::{MERGES_AT_ONCE, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
-use crate::wire::field::Name;
+use crate::wire::field::{Customer, Name};
 use crate::wire::history::summary::resolve;
 use crate::wire::history::{PastLine, parse_position};
 use crate::wire::lines::{self, BadLines, Line};
@@ -45,6 +50,15 @@ pub(super) struct Planned {
     pub(super) warnings: BTreeSet<String>,
     /// The number of lines with `empty`. They have no record, but are no repeats.
     empty_lines: usize,
+    aliases: Vec<Alias>,
+}
+
+/// An id that the exporter has merged into a customer.
+struct Alias {
+    line: usize,
+    id: CustomerId,
+    customer: CustomerId,
+    merged_at: Timestamp,
 }
 
 /// Reads and plans an NDJSON body line by line, so that only one parsed line is in memory at a time. Returns the lines
@@ -97,7 +111,45 @@ pub(super) async fn write(
         bad.into_result()?;
     }
     let written = ctx.handle().import_history(ctx.tenant(), planned.commands, ctx.deadline).await;
-    written.map(|records| records + planned.empty_lines).map_err(|error| part_written(error, kind, lines))
+    let records = written.map_err(|error| part_written(error, kind, lines))?;
+
+    // One refused merge must not keep the others from being made.
+    let mut failure = None;
+    for aliases in planned.aliases.chunks(MERGES_AT_ONCE) {
+        let merged = join_all(aliases.iter().map(|alias| alias.merge(ctx))).await;
+        failure = failure.or(merged.into_iter().find_map(Result::err));
+    }
+    failure.map_or(Ok(records + planned.empty_lines), |error| Err(error.into()))
+}
+
+impl Alias {
+    /// Merges the id into its customer, unless this tenant knows something later about either.
+    async fn merge(&self, ctx: &RequestContext) -> Result<(), Error> {
+        let handle = ctx.handle();
+        let call = Call::until(ctx.deadline);
+        for id in [&self.id, &self.customer] {
+            if handle.predates_erasure(ctx.tenant(), id, self.merged_at, call).await? {
+                return Ok(());
+            }
+        }
+
+        // An id that leads to a third one follows that one, which has a line of its own.
+        let found = handle.find_profile(ctx.tenant(), &self.id, ctx.deadline).await?;
+        let link = found.profile.as_ref().and_then(|profile| profile.interactions.as_ref()?.merges.away());
+        let has_ended =
+            link.is_some_and(|link| matches!(link.leaving, Leaving::Unlinked { at, .. } if self.merged_at < at));
+        if found.customer != self.id || has_ended {
+            return Ok(());
+        }
+
+        match handle.merge_profiles(ctx.tenant(), &self.customer, &self.id, call).await {
+            Err(Error::Unmergeable(reason)) => Err(Error::Unmergeable(format!(
+                "the records were written, but not the alias in line {}: {reason}",
+                self.line
+            ))),
+            merged => merged,
+        }
+    }
 }
 
 /// The keys of the names that earlier lines had. A history names few entities, many times each.
@@ -128,11 +180,13 @@ struct Statement {
     is_deleted: bool,
     /// A hash of the other fields; `None` for an order, which can have a line for each item.
     content: Option<u64>,
+    is_summary: bool,
 }
 
 impl Statement {
     fn check_against(self, first: Statement, faults: &mut Faults) {
         let (id, remedy) = match self.content {
+            Some(_) if self.is_summary => ("subject and timestamp or id", "add the two up, or give each its own id"),
             Some(_) => ("id", "give each record its own id"),
             None => ("orderId", "write one line for each order, with its total, and give each refund its own refundId"),
         };
@@ -143,7 +197,8 @@ impl Statement {
         } else if self.value != first.value {
             faults.add_at("value", fault(remedy));
         } else if self.content != first.content {
-            faults.add_at("id", format!("is on a line that {}", fault(remedy)));
+            let field = if self.is_summary { "summary" } else { "id" };
+            faults.add_at(field, format!("is on a line that {}", fault(remedy)));
         }
     }
 }
@@ -185,6 +240,7 @@ impl<'a> Planner<'a> {
                 skipped: 0,
                 warnings: BTreeSet::new(),
                 empty_lines: 0,
+                aliases: Vec::new(),
             },
         }
     }
@@ -216,8 +272,8 @@ impl<'a> Planner<'a> {
         let category =
             line.category_id.as_ref().and_then(|id| find(catalog.categories(), "categoryId", "category", id, faults));
 
-        // Contact policies still count the impressions of a deleted offer.
-        let may_lack_offer = line.exported_by.is_some() && matches!(kind, Some(EventKind::Outcome("impression")));
+        // Contact policies still count the impressions of a deleted offer, and refunds still lower its orders.
+        let may_lack_offer = line.exported_by.is_some();
         if line.outcome.is_some() && line.offer_id.is_none() && line.creative_id.is_none() && !may_lack_offer {
             faults.add_at("offerId", "is required for an outcome, unless the line has a creativeId");
         }
@@ -259,7 +315,7 @@ impl<'a> Planner<'a> {
         let offer = offer.or(owner);
         let export = self.export(&line, offer, faults);
         let position = position_of(&line, faults).filter(|_| export.is_some());
-        let has_record = [&line.outcome, &line.event_type, &line.order_id, &line.id].into_iter().any(Option::is_some);
+        let has_record = [&line.outcome, &line.event_type, &line.order_id].into_iter().any(Option::is_some);
         let summary =
             line.summary.as_ref().and_then(|own| faults.within("summary", |faults| resolve(catalog, own, faults)));
         let has_place = offer.is_some() || category.is_some() || channel.or(implied).is_some();
@@ -270,8 +326,17 @@ impl<'a> Planner<'a> {
                 "stands for several records; remove the fields of a single one, such as outcome, value or currency",
             );
         }
-        if line.empty && (has_record || line.summary.is_some() || position.is_none()) {
+        if line.empty && (has_record || line.id.is_some() || line.summary.is_some() || position.is_none()) {
             faults.add_at("empty", "applies only to a line without a record that an export has written; remove it");
+        }
+
+        let of_exports = [
+            ("mergedInto", line.merged_into.is_some() && !line.empty),
+            ("exemptCaps", !line.exempt_caps.is_empty() && position.is_none()),
+            ("exemptMetrics", !line.exempt_metrics.is_empty() && position.is_none()),
+        ];
+        for (field, _) in of_exports.into_iter().filter(|(_, is_misplaced)| *is_misplaced) {
+            faults.add_at(field, "applies only to the lines on which an export has written it; remove it");
         }
 
         let (at, day) = at?;
@@ -294,19 +359,20 @@ impl<'a> Planner<'a> {
         }
 
         // An outcome or event with an id becomes a fact of its own, so that an export keeps its identity.
-        let is_fact = line.id.is_some() && !matches!(kind, EventKind::Outcome("impression"));
+        let is_fact = line.id.is_some() && line.summary.is_none() && !matches!(kind, EventKind::Outcome("impression"));
         let own =
             is_fact.then(|| OrderReport { id: String::new(), refund: None, is_mention: false, lacks_currency: false });
         let order = order.or(own);
         let id = line.order_id.as_ref().or(line.id.as_ref());
-        if self.dry_run && id.is_none() {
+        let total = line.summary.as_ref().filter(|_| line.exported_by.is_none());
+        if self.dry_run && id.is_none() && total.is_none() {
             return Some(());
         }
 
         // The hashes have keys, because a line can name an offer by id or by name. They lack the customer, whose id changes in a merge.
         let subject = (id, line.order_id.is_some(), &line.outcome, &line.event_type, offer);
         let amount = (line.value, line.currency, line.converted_value);
-        let details = (amount, &line.properties, line.withheld, &line.summary);
+        let details = (amount, &line.properties, line.withheld, &line.summary, &line.exempt_caps, &line.exempt_metrics);
         let content = xxh3_64(&codec::encode(&(at, day, category, creative, channel, placement, details)));
         let mut digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some((content, line.occurrence)))));
         if let Some(order) = &order {
@@ -315,9 +381,16 @@ impl<'a> Planner<'a> {
             digest = xxh3_64(&codec::encode(&(digest, &order.refund, exported_id)));
         }
 
-        if id.is_some() {
+        // Each id of a person has its own totals. Without an id, a total is known by what it counts and by its time.
+        let mut has_identity = id.is_some();
+        if let Some(summary) = summary.as_ref().filter(|_| total.is_some()) {
+            has_identity |= !summary.is_single(catalog);
+            let instance = id.ok_or((at, line.occurrence, (!has_identity).then_some(content)));
+            digest = xxh3_64(&codec::encode(&(&*line.customer_id.0, summary.subject(), instance)));
+        }
+        if has_identity {
             let content = line.order_id.is_none().then_some(content);
-            let own = Statement { line: number, value, is_deleted: line.deleted, content };
+            let own = Statement { line: number, value, is_deleted: line.deleted, content, is_summary: total.is_some() };
             let key = xxh3_64(&codec::encode(&(&*line.customer_id.0, digest, export)));
             own.check_against(*self.first_lines.entry(key).or_insert(own), faults);
         }
@@ -329,10 +402,12 @@ impl<'a> Planner<'a> {
         let withheld = line.withheld;
         let request = PastRequest {
             digest,
-            content: id.map(|_| content as u32),
+            content: has_identity.then_some(content as u32),
+            scope: xxh3_64(line.customer_id.0.as_bytes()) as u32,
             export,
             position,
             is_deleted: line.deleted,
+            had_history: line.had_history && line.empty,
             at,
             day,
             order,
@@ -347,12 +422,33 @@ impl<'a> Planner<'a> {
             withheld,
         };
         let mut record = PastRecord::plan(catalog, request, &self.now);
+        record.exempt(&self.exemptions(&line, offer));
         if let Some(summary) = summary {
             record.summarize(catalog, summary, &self.now);
         }
         self.planned.empty_lines += usize::from(line.empty);
-        self.push(CustomerId(line.customer_id.0), record);
+        let customer = CustomerId(line.customer_id.0);
+        let alias =
+            |into: Customer| Alias { line: number, id: customer.clone(), customer: CustomerId(into.0), merged_at: at };
+        self.planned.aliases.extend(line.merged_into.map(alias));
+        self.push(customer, record);
         Some(())
+    }
+
+    /// Resolves the caps and metrics that must not count the line. One that this tenant lacks counts nothing anyway.
+    fn exemptions(&self, line: &PastLine, offer: Option<OfferKey>) -> Exemptions {
+        let is_listed = |names: &[Name], name: &str| names.iter().any(|listed| *listed.0 == *name);
+        let mut exemptions = Exemptions::default();
+
+        if let Some(offer) = offer.filter(|_| !line.exempt_caps.is_empty()) {
+            let caps = self.catalog.caps(offer).iter().filter(|cap| is_listed(&line.exempt_caps, &cap.key));
+            exemptions.caps.extend(caps.map(|cap| (offer, cap.cap)));
+        }
+        if !line.exempt_metrics.is_empty() {
+            let metrics = self.catalog.metrics().iter().filter(|row| is_listed(&line.exempt_metrics, &row.body.name));
+            exemptions.metrics.extend(metrics.map(|row| row.key));
+        }
+        exemptions
     }
 
     /// Returns the export that wrote the line.

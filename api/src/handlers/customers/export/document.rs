@@ -236,8 +236,6 @@ pub(super) struct SeriesEntry<'a> {
 pub(super) struct TallyEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) at: Option<String>,
-    #[serde(flatten)]
-    pub(super) period: Option<Period>,
     pub(super) count: u64,
     pub(super) sum: Number,
     pub(super) min: Number,

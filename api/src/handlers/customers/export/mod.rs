@@ -19,7 +19,6 @@ use proffer_engine::model::code_pool::CodeState;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::primitives::counting::{Window, cap_window};
-use proffer_engine::profile::command::planning::counted_event;
 use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
 use proffer_engine::profile::ledger::event_log::EventFact;
 use proffer_engine::profile::ledger::fact_set::FactSet;
@@ -27,6 +26,7 @@ use proffer_engine::profile::ledger::facts::{Fact, OrderFacts};
 use proffer_engine::profile::state::backfill::Backfill;
 use proffer_engine::profile::state::keyed::Keyed;
 use proffer_engine::profile::state::metrics::{Kept, Series, Tally};
+use proffer_engine::profile::state::view::Instant;
 use proffer_engine::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Reservation, Used};
 use proffer_engine::profile::tallies::experiments::{ExperimentId, Participation};
 use proffer_engine::time::{CalendarFrame, Span, Timestamp};
@@ -204,9 +204,8 @@ impl<'a> Names<'a> {
     fn series(&self, series: &'a Series) -> SeriesEntry<'a> {
         let group = &series.group;
         let tallies = match &series.kept {
-            Kept::Ever(tally) => vec![entry(None, None, tally)],
-            Kept::Period(span, tally) => vec![entry(None, Some(*span), tally)],
-            Kept::Rolling(_, all) => all.iter().map(|(at, number)| entry(Some(at), None, &Tally::of(number))).collect(),
+            Kept::Ever(tally) => vec![entry(None, tally)],
+            Kept::Recent(recent) => recent.tallies().map(|(at, tally)| entry(Some(at), &tally)).collect(),
         };
         SeriesEntry {
             metric: self.catalog.metrics().get(series.metric).map(|row| row.body.name.as_str()),
@@ -340,10 +339,9 @@ fn period(span: Span) -> Period {
     Period { from: iso(span.from), until: iso(span.until) }
 }
 
-fn entry(at: Option<Timestamp>, span: Option<Span>, tally: &Tally) -> TallyEntry {
+fn entry(at: Option<Timestamp>, tally: &Tally) -> TallyEntry {
     TallyEntry {
         at: at.map(iso),
-        period: span.map(period),
         count: tally.count,
         sum: Number(tally.sum as f64 / 1e6),
         min: money(tally.least),
@@ -351,14 +349,15 @@ fn entry(at: Option<Timestamp>, span: Option<Span>, tally: &Tally) -> TallyEntry
     }
 }
 
-/// Returns the periods of the customer's own time zone, or else of the tenant's.
-pub(super) fn frame_of(catalog: &TenantCatalog, profile: &ProfileView, now: Timestamp) -> CalendarFrame {
+/// Returns `now` with the periods of the customer's own time zone, or else of the tenant's.
+pub(super) fn instant_of(catalog: &TenantCatalog, profile: &ProfileView, now: Timestamp) -> Instant {
     let calendar = Calendar::of(catalog.settings());
     let attribute = catalog.settings().zone_attribute();
 
     let values = profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row));
     let mut zones = values.filter(|(name, _)| Some(&**name) == attribute.as_deref());
-    zones.find_map(|(_, zone)| calendar.in_zone(zone.as_text()?)).unwrap_or(calendar).frame(now)
+    let own = zones.find_map(|(_, zone)| calendar.in_zone(zone.as_text()?));
+    Instant { now, frame: own.unwrap_or(calendar).frame(now) }
 }
 
 /// Returns the uses of profile caps. As in a decision, a cap also counts the history from before it was added.
@@ -372,13 +371,12 @@ fn caps<'a>(names: &Names<'a>, history: &Profile, frame: &CalendarFrame, now: Ti
     let answered = interactions.outcomes.iter().map(|outcome| outcome.offer);
     let older = interactions.older.iter();
     let older = older.filter_map(|(counted, _)| if let Counted::Offer(offer) = counted { Some(*offer) } else { None });
-    let offers: BTreeSet<OfferKey> = seen.chain(answered).chain(older).collect_by_insert();
+    let proposed = interactions.offers.propositions().iter().map(|known| known.shown.offer);
+    let offers: BTreeSet<OfferKey> = seen.chain(answered).chain(proposed).chain(older).collect_by_insert();
 
     for offer in offers {
-        for cap in catalog.caps(offer).iter().filter(|cap| cap.is_backfilled) {
-            let Some(count_on) = counted_event(catalog, cap) else { continue };
-            let CapDefinition { placement, return_on_refund, .. } = *cap;
-            let backfill = Backfill { cap: cap.cap, offer, placement, count_on, return_on_refund };
+        for cap in catalog.caps(offer) {
+            let Some(backfill) = Backfill::of(catalog, offer, cap) else { continue };
             let window = cap_window(cap.per, cap.window, frame);
             if backfill.uses(history, window, now) == 0 {
                 continue;
@@ -401,7 +399,10 @@ fn contact_counts<'a>(names: &Names<'a>, history: &Profile, now: Timestamp) -> V
         let channel = Some(seen.channel).filter(|channel| *channel != ChannelKey::NONE).map(Counted::Channel);
         channel.into_iter().chain(seen.category().map(Counted::Category))
     });
-    let is_wide = |counted: &Counted| matches!(counted, Counted::All | Counted::Channel(_) | Counted::Category(_));
+    let is_wide = |counted: &Counted| {
+        matches!(counted, Counted::All | Counted::Channel(_) | Counted::Category(_))
+            && *counted != Counted::Channel(ChannelKey::NONE)
+    };
     let counted: BTreeSet<Counted> = older.filter(is_wide).chain(seen).chain([Counted::All]).collect_by_insert();
 
     let count =
@@ -422,6 +423,7 @@ fn describe<'a>(
     let mark = |hash: u64, offer_id, until| Mark { hash: format!("{hash:016x}"), offer_id, until: iso(until) };
 
     let history = profile.history();
+    let at = instant_of(names.catalog, profile, now);
 
     Export {
         customer_id,
@@ -459,7 +461,7 @@ fn describe<'a>(
             })
             .collect(),
         last_positive_outcomes: interactions.answered.iter().map(|(offer, at)| names.at(*offer, *at)).collect(),
-        caps: caps(names, &history, &frame_of(names.catalog, profile, now), now),
+        caps: caps(names, &history, &at.frame, now),
         reservations: interactions.reservations.iter().map(|held| names.reservation(held)).collect(),
         policy_holds: interactions
             .policy_holds
@@ -478,7 +480,7 @@ fn describe<'a>(
         withheld: interactions.ghosts.iter().map(|(ghost, at)| names.at(ghost.offer, *at)).collect(),
         decisions: names.decisions(interactions),
         idempotency_keys: interactions.keyed.iter().map(|keyed| names.key(keyed)).collect(),
-        metrics: Metrics { catalog: names.catalog, counted: Some(&interactions.metrics), now },
+        metrics: Metrics { catalog: names.catalog, counted: Some(&interactions.metrics), at },
         metric_series: interactions.metrics.series().iter().map(|series| names.series(series)).collect(),
         experiments: interactions.experiments.participations().iter().map(|part| names.experiment(part)).collect(),
         page_offers: interactions

@@ -123,3 +123,18 @@ async fn an_export_gives_a_pages_total_in_the_currency_that_the_server_reported(
         page["items"][0]["history"].as_array().unwrap().iter().map(|line| json!([line["value"], line["currency"]]));
     assert_eq!(Value::from_iter(amounts), json!([[0.5, "EUR"], [100, "EUR"]]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn sign_ins_bring_a_customer_no_more_orders_than_pages_may_report() {
+    let shop = Shop::tracking(json!([])).await;
+    let token = shop.token("Web", json!({})).await;
+
+    for visitor in ["first", "second"] {
+        let orders = (0..6).map(|number| {
+            track(visitor, "Order Completed", json!({"order_id": format!("{visitor}{number}"), "total": 1}))
+        });
+        assert_eq!(shop.as_page(&Vec::from_iter(orders)).await, ALL_ACCEPTED);
+        shop.as_page(&[message("alias", &token, json!({"previousId": visitor}))]).await;
+        assert_eq!(shop.profile("ann").await["metrics"]["spent"], 6);
+    }
+}

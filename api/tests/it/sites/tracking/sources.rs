@@ -356,3 +356,40 @@ async fn a_page_puts_no_revenue_into_the_row_of_a_server_that_sent_no_total() {
         assert_eq!(shop.rows("", &["conversions", "revenue"]).await, json!([[1, 0]]));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_erased_order_of_a_page_never_hides_a_servers_report() {
+    let shop = Shop::tracking(json!([])).await;
+    shop.visitor_buys("eve", 80).await;
+    let invented = track("eve", "Order Completed", json!({"order_id": "next", "total": 1}));
+    assert_eq!(shop.as_page(&[invented]).await, ALL_ACCEPTED);
+    shop.node.ok("DELETE", "/api/v1/profiles/visitor:web:eve", "").await;
+    shop.node.clock.advance(Duration::from_secs(60));
+
+    let refused = shop.as_server(&[order("visitor:web:eve", "eve", 70)]).await;
+    assert!(refused[0].contains("was erased"), "{refused:?}");
+
+    let real = json!({"customerId": "visitor:web:eve", "offerId": "Bike", "outcome": "conversion", "orderId": "next",
+        "conversionValue": 50, "idempotencyKey": "1"});
+    shop.node.ok("POST", "/api/v1/respond", &real.to_string()).await;
+    assert_eq!(shop.rows("groupBy=source", &SUMS).await, json!([["server", 1, 0, 50], ["anonymous", 1, 0, 80]]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_dates_an_order_back_only_as_far_as_its_server_does() {
+    for (timestamp, expected) in [("2026-06-01T12:01:00Z", 1), ("2026-06-01T12:00:00Z", 0)] {
+        let shop = Shop::tracking(json!([])).await;
+        let announced = track("eve", "Order Completed", json!({"order_id": "1", "total": 1}));
+        assert_eq!(shop.as_page(&[announced]).await, ALL_ACCEPTED);
+
+        shop.node.clock.advance(Duration::from_secs(30));
+        shop.show_bike(json!({"visitor": "eve"})).await;
+        shop.node.clock.advance(Duration::from_secs(30));
+
+        let products = json!({"order_id": "1", "total": 70, "products": [{"product_id": "Bike"}]});
+        let mut real = track("visitor:web:eve", "Order Completed", products);
+        real["timestamp"] = json!(timestamp);
+        assert_eq!(shop.as_server(&[real]).await, ALL_ACCEPTED);
+        assert_eq!(shop.rows("offerId=Bike", &["conversions"]).await, json!([[expected]]), "{timestamp}");
+    }
+}

@@ -124,7 +124,7 @@ impl<L: StateReader> Draft<'_, L> {
         let is_in_profile = booked.as_ref().is_none_or(|(booked, _)| booked.is_in_profile);
         if is_in_profile {
             let metrics = &mut profile.interactions.get_or_insert_default().metrics;
-            for feed in lost.iter().filter(|feed| feed.window.still_counts(at, now)) {
+            for feed in lost.iter().filter(|feed| feed.window.contains(at, now)) {
                 self.has_stale_extremes |= metrics.retract(feed, at);
             }
             gained

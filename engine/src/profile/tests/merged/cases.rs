@@ -138,7 +138,7 @@ fn a_profile_that_comes_from_a_shard_whose_clock_runs_ahead_can_be_stored_and_co
         assert_eq!(restored.hash(), target.hash());
         for metric in 0..3 {
             let metrics = restored.profile(&id("ann")).unwrap().metrics().unwrap();
-            let tally = metrics.tally(MetricKey(metric), 1, &GroupRef::default(), now, None).unwrap();
+            let tally = metrics.tally(MetricKey(metric), 1, &GroupRef::default(), now, Window::Lifetime).unwrap();
             assert_eq!((tally.count, tally.sum), (2, 5), "{ahead} ms ahead, metric {metric}");
         }
     }
@@ -336,12 +336,15 @@ fn a_suppression_names_no_id_and_survives_storage_and_handovers_until_an_opt_in(
 
 #[test]
 fn ticks_drop_the_hashes_of_erased_orders_and_keep_the_opt_outs() {
-    use crate::profile::state::suppression::{ErasedOrder, Heirs};
+    use crate::profile::state::suppression::{ErasedKind, ErasedOrder, Heirs};
 
     let orders = [1, 2].map(|days: u8| ErasedOrder {
         hash: days.into(),
         until: START.plus_ms(i64::from(days) * DAY_MS),
-        is_undone: false,
+        refunded: Micros(0),
+        fingerprint: 0,
+        lacks_refund_ids: true,
+        kind: ErasedKind::Counted,
         heirs: Heirs::All,
     });
     let mut state = ShardState::new();

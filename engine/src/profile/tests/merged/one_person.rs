@@ -122,7 +122,7 @@ impl Fixture {
         for (metric, window) in (0..).zip(windows(now)) {
             let cap = CapKey(metric + 1);
             prop_assert_eq!(merged.cap_used(cap, window, now), one.cap_used(cap, window, now), "cap in {:?}", window);
-            let tally = |of: &Profile| of.metrics()?.tally(MetricKey(metric), 1, &GroupRef::default(), now, None);
+            let tally = |of: &Profile| of.metrics()?.tally(MetricKey(metric), 1, &GroupRef::default(), now, window);
             prop_assert_eq!(tally(merged), tally(one));
         }
         for offer in (1..5).map(OfferKey) {
