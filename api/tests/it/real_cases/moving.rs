@@ -312,3 +312,27 @@ async fn a_moved_order_counts_in_the_same_periods_and_can_still_be_refunded() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_order_that_does_not_fit_one_group_of_a_metric_stays_in_its_other_group_after_a_move() {
+    let metric = json!({"name": "spent", "outcomes": ["conversion"], "aggregation": "sum", "groupBy": ["offer"]});
+    let [old, new] = [Shop::open().await, Shop::open().await];
+    for shop in [&old, &new] {
+        shop.import(json!({"offers": [{"id": "b", "name": "B", "status": "active"}]})).await;
+    }
+
+    // The metric lacks the first conversion, but the export cannot tell that from its value.
+    old.report("respond", json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "conversionValue": 60}))
+        .await;
+    for shop in [&old, &new] {
+        shop.post("behavioral-metrics", metric.clone()).await;
+    }
+    let total = json!({"metric": "spent", "offerId": "A", "count": 1, "sum": 90});
+    old.import(json!({"history": [{"customerId": "ann", "timestamp": "2026-05-01", "summary": total}]})).await;
+    for offer in ["A", "B"] {
+        old.report("respond", with(outcome("1", 50), json!({"offerId": offer}))).await;
+    }
+
+    new.import(json!({"history": export(&old).await})).await;
+    assert_eq!(new.get("profiles/ann").await["metrics"], old.get("profiles/ann").await["metrics"]);
+}

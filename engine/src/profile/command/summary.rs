@@ -137,10 +137,7 @@ impl Reconciliation {
             }
         }
 
-        history.metrics.series().iter().for_each(|series| exported.reconcile_series(series));
-        for ((metric, ..), unknown) in std::mem::take(&mut exported.occurrences) {
-            exported.exempt_from_metric(metric, &unknown);
-        }
+        exported.reconcile_metrics();
         exported.found
     }
 }
@@ -373,35 +370,59 @@ impl<'a> Exported<'a> {
         records.into_iter().for_each(|record| change(self.found.exemptions.entry(record).or_default()));
     }
 
-    fn exempt_from_metric(&mut self, metric: MetricKey, surplus: &[Listed]) {
-        surplus.iter().for_each(|listed| self.exempt(listed.record, |from| _ = from.metrics.insert(metric)));
+    /// Summarizes the numbers of the metrics that have no record, and exempts the records that a metric has not counted.
+    fn reconcile_metrics(&mut self) {
+        // An exemption covers all groups of a metric, so the other groups of an exempt order must be compared again.
+        loop {
+            let mut surplus = self.occurrences.clone();
+            let mut summaries = Vec::new();
+            for series in self.history.metrics.series() {
+                let missing = self.match_series(series, &mut surplus);
+                let summary = |(at, tally)| (at, Summary::Metric(series.metric, series.group.clone(), tally));
+                summaries.extend(missing.into_iter().map(summary));
+            }
+
+            let exempt =
+                surplus.iter().flat_map(|((metric, ..), listed)| listed.iter().map(|one| (*metric, one.record)));
+            let exempt = BTreeSet::from_iter(exempt);
+            if exempt.is_empty() {
+                return self.found.summaries.extend(summaries);
+            }
+
+            for &(metric, record) in &exempt {
+                self.exempt(record, |from| _ = from.metrics.insert(metric));
+            }
+            for ((metric, ..), listed) in &mut self.occurrences {
+                listed.retain(|one| !exempt.contains(&(*metric, one.record)));
+            }
+        }
     }
 
-    /// Summarizes the numbers of a series that have no record, and exempts the records that the series has not counted.
-    fn reconcile_series(&mut self, series: &Series) {
+    /// Removes the numbers that a series has counted from `occurrences`, and returns the series' other numbers.
+    fn match_series(
+        &self,
+        series: &Series,
+        occurrences: &mut BTreeMap<SeriesKey, Vec<Listed>>,
+    ) -> Vec<(Timestamp, Tally)> {
         let metric = self.catalog.metrics().get(series.metric).map(|row| &row.body);
         let Some(metric) = metric.filter(|metric| metric.is_counting() && metric.generation == series.generation)
         else {
-            return;
+            return Vec::new();
         };
         let window = metric.kept_window();
 
         let key = (series.metric, series.generation, series.group.clone());
-        let mut listed = self.occurrences.remove(&key).unwrap_or_default();
-        let missing = match &series.kept {
+        let unsettled = self.unsettled.get(&key).map_or(&[][..], Vec::as_slice);
+        let listed = occurrences.entry(key).or_default();
+        match &series.kept {
             Kept::Recent(recent) => {
-                match_numbers(recent.tallies().filter(|(at, _)| window.contains(*at, self.at.now)), &mut listed)
+                match_numbers(recent.tallies().filter(|(at, _)| window.contains(*at, self.at.now)), listed)
             }
             Kept::Ever(total) => {
-                let numbers = take_fitting(total, &mut listed);
-                let rest = remainder(total, &numbers, self.unsettled.get(&key).map_or(&[], Vec::as_slice));
-                Vec::from_iter(rest.map(|tally| (self.start_of(window), tally)))
+                let numbers = take_fitting(total, listed);
+                Vec::from_iter(remainder(total, &numbers, unsettled).map(|tally| (self.start_of(window), tally)))
             }
-        };
-
-        self.exempt_from_metric(series.metric, &listed);
-        let summary = |(at, tally)| (at, Summary::Metric(series.metric, series.group.clone(), tally));
-        self.found.summaries.extend(missing.into_iter().map(summary));
+        }
     }
 }
 
