@@ -253,7 +253,7 @@ impl Handle {
         call: Call,
     ) -> Result<(), Error> {
         let merged = self.merge_following_aliases(tenant, customer, from, call).await;
-        if merged.as_ref().is_err_and(is_lack_of_room) {
+        if merged.as_ref().is_err_and(still_shares_opt_outs) {
             Box::pin(self.copy_opt_outs(tenant, customer, from, call)).await?;
         }
         merged
@@ -583,10 +583,14 @@ impl Handle {
     }
 }
 
-/// Returns true if a merge was refused only because a profile, a quota or the node's memory is full.
-fn is_lack_of_room(error: &Error) -> bool {
+/// Returns true if a refused merge still shows that both ids are one person: a profile, a quota or the node's memory is full,
+/// or an erased order is in the way.
+fn still_shares_opt_outs(error: &Error) -> bool {
     match error {
-        Error::Unmergeable(reason) => reason == TOO_LARGE || *reason == Unmergeable::TooMany.to_string(),
+        Error::Unmergeable(reason) => {
+            let known = [Unmergeable::TooMany, Unmergeable::RefundOfErasedOrder];
+            reason == TOO_LARGE || known.iter().any(|known| known.to_string() == *reason)
+        }
         Error::Unavailable { reason, .. } => *reason == Refusal::MemoryLow.to_string(),
         // A page gets `Invalid` once it has used up its share of the target's links.
         other => matches!(other, Error::QuotaExceeded(_) | Error::Invalid(_)),

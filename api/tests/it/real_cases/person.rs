@@ -308,37 +308,46 @@ async fn an_erased_order_that_another_id_brings_by_a_merge_counts_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_merge_with_an_erased_id_keeps_each_refund_once() {
-    let shop = Shop::open().await;
-    for (id, refunds) in [("ann", &[10][..]), ("lead", &[10, 20]), ("old", &[20, 5])] {
-        order(&shop, id, "1", 100).await;
-        for value in refunds {
-            let refund = json!({"customerId": id, "refundId": value.to_string()});
-            shop.report("respond", with(outcome("1", -value), refund)).await;
+async fn a_merge_that_brings_a_new_refund_of_an_erased_order_is_refused_and_shares_the_opt_outs() {
+    // A partial refund, a full one, one of another amount, and one that still waits for its order.
+    let reports: [&[i32]; 4] = [&[100, -30], &[100, -100], &[80, -30], &[-30]];
+    for (values, (from, into)) in
+        reports.into_iter().flat_map(|values| [(values, ("lead", "ann")), (values, ("ann", "lead"))])
+    {
+        let shop = Shop::with_cap(json!({"scope": "global", "limit": 100, "countOn": "conversion"})).await;
+        order(&shop, "ann", "1", 100).await;
+        for value in values {
+            order(&shop, "lead", "1", *value).await;
         }
-    }
-    assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
+        opt_out(&shop, "ann").await;
+        assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
+        let before = totals(&shop).await;
 
-    for id in ["lead", "old"] {
-        assert_eq!(merge(&shop, id, "ann").await, 200);
+        assert_eq!(merge(&shop, from, into).await, 409, "{values:?} from {from}");
+        assert_eq!(totals(&shop).await, before);
+        assert_eq!(names(&shop.recommend("lead").await), NOTHING);
+
+        // The error's advice works.
+        assert_eq!(status(&shop, "DELETE", "profiles/lead", Value::Null).await, 204);
+        assert_eq!(merge(&shop, from, into).await, 200);
     }
-    assert_eq!(totals(&shop).await, json!([1, 65, null]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_merge_with_an_erased_id_neither_repeats_a_refund_nor_makes_the_revenue_negative() {
-    for (erased, refunds, expected) in [(100, &[30][..], 70), (100, &[10, 20], 70), (20, &[30], 0)] {
+async fn a_merge_repeats_no_refund_that_the_erased_order_had() {
+    for refunds in [&[][..], &[20, 10]] {
         let shop = Shop::open().await;
-        order(&shop, "ann", "1", erased).await;
-        shop.report("respond", with(outcome("1", -30), json!({"refundId": "a"}))).await;
-        order(&shop, "lead", "1", 100).await;
-        for refund in refunds {
-            order(&shop, "lead", "1", -refund).await;
+        for (id, refunds) in [("ann", &[10, 20][..]), ("lead", refunds)] {
+            order(&shop, id, "1", 100).await;
+            for value in refunds {
+                let refund = json!({"customerId": id, "refundId": value.to_string()});
+                shop.report("respond", with(outcome("1", -value), refund)).await;
+            }
         }
         assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
 
         assert_eq!(merge(&shop, "lead", "ann").await, 200);
-        assert_eq!(totals(&shop).await, json!([1, expected, null]));
+        assert_eq!(totals(&shop).await, json!([1, 70, null]));
     }
 }
 

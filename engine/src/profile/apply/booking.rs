@@ -272,7 +272,7 @@ fn difference<'a, T: PartialEq>(
 }
 
 /// Returns the records whose sums turn the report lines of `before` into those of `after`.
-pub(super) fn report_changes(before: &[Contribution], after: &Contribution, day: Day) -> Vec<LoggedOutcome> {
+fn report_changes(before: &[Contribution], after: &Contribution, day: Day) -> Vec<LoggedOutcome> {
     let added = after.lines.iter().map(|line| (line, 1_i64));
     let removed = before.iter().flat_map(|counts| &counts.lines).map(|line| (line, -1));
     let mut changes = BTreeMap::new();

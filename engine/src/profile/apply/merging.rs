@@ -54,6 +54,12 @@ pub enum Unmergeable {
     /// The source is a customer, and the target is a visitor. The next sign-in on that device would merge two customers.
     #[error("a customer cannot be merged into a visitor; merge in the other direction")]
     IntoVisitor,
+    /// One profile has a refund of an order that was erased with the other one.
+    #[error(
+        "one profile has a refund of an order that was erased with the other profile, and can no longer be refunded; \
+         if both ids are the person who asked for the erasure, delete the remaining profile too"
+    )]
+    RefundOfErasedOrder,
 }
 
 /// An unfinished merge, as a shard's leader sees it.
@@ -361,6 +367,11 @@ impl<L: StateReader> Draft<'_, L> {
         names.check_bytes(profile)?;
         let fresh = names.fresh();
         profile.prune_buckets(self.now());
+
+        let history = profile.interactions.get_or_insert_default();
+        if history.has_refund_of_erased_order(history.orders.iter().chain(orders.iter())) {
+            return Err(Refusal::Unmergeable(Unmergeable::RefundOfErasedOrder));
+        }
 
         for (id, terms) in &transfer.accounts {
             if self.account(*id).is_none() && id.ordinal >= self.reader().closed_below(id.tenant, id.cap) {

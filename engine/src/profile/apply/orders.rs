@@ -7,14 +7,14 @@ use crate::catalog::outcomes::{CONVERSION, REDEMPTION};
 use crate::keys::{CapKey, Micros};
 use crate::limits::{FACTS_PER_ORDER, PAGE_ORDERS_PER_DAY};
 use crate::model::settings::Sentiment;
-use crate::profile::apply::booking::{Change, report_changes};
+use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::respond::{is_repeat, named_outcomes};
 use crate::profile::apply::{Refusal, Responded};
 use crate::profile::command::past::PastRecord;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
-use crate::profile::ledger::contribution::{Contribution, OrderError};
+use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, Order, OrderFacts, Source, Unit, UnitState};
 use crate::profile::ledger::offer_facts::OutcomeFact;
@@ -384,13 +384,9 @@ impl<L: StateReader> Draft<'_, L> {
         self.review_outcomes(id, profile);
 
         let mut changes = Vec::new();
-        let mut refunds = Vec::new();
         for before in versions.into_values() {
             let mut after = before.iter().cloned().reduce(|own, other| own.union(&other)).unwrap_or_default();
-            let history = profile.interactions.get_or_insert_default();
-            if let Some(erased) = history.erased_copy_of(&after) {
-                let lines = history.keep_refunds(&after, erased);
-                refunds.extend(report_changes(&[], &Contribution { lines, ..Contribution::default() }, self.day));
+            if profile.interactions.get_or_insert_default().erased_copy_of(&after).is_some() {
                 after = self.withdraw_order(id, profile, after);
             }
 
@@ -415,7 +411,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let records = self.book(profile.interactions.get_or_insert_default(), changes);
-        self.log_outcomes(id, [records, refunds].concat(), Responded::default());
+        self.log_outcomes(id, records, Responded::default());
     }
 
     /// Removes an order's outcomes, and returns the order without facts. Booking it gives back all that it has counted.

@@ -142,13 +142,6 @@ impl OrderFacts {
         report
     }
 
-    /// Returns the `refundId` and the amount of each refund that reports count, oldest first.
-    pub(crate) fn counted_refunds(&self) -> Vec<(Option<&str>, Micros)> {
-        let live = Balance::of(self.facts.iter().filter(|fact| fact.is_live()));
-        let counted = live.refunds.iter().filter(|refund| live.counts(refund.reports[0]));
-        counted.map(|refund| (refund.given_id(), refund.amount)).collect()
-    }
-
     /// Returns the reports and refunds from which an import, which trusts all of its lines alike, gets the same counts.
     pub fn for_export(&self) -> Vec<Fact> {
         // An imported refund would undo the redemptions of all merged profiles.

@@ -20,7 +20,7 @@ pub(super) struct Refund<'a> {
 
 impl<'a> Refund<'a> {
     /// Returns the `refundId` that any of the reports has.
-    pub(super) fn given_id(&self) -> Option<&'a str> {
+    fn given_id(&self) -> Option<&'a str> {
         self.reports.iter().find_map(|report| report.given_refund_id())
     }
 
@@ -35,7 +35,8 @@ impl<'a> Refund<'a> {
 }
 
 impl Fact {
-    fn given_refund_id(&self) -> Option<&str> {
+    /// Returns the `refundId` that the sender has given; `None` for a report, or a refund without one.
+    pub(crate) fn given_refund_id(&self) -> Option<&str> {
         match self.message.refund.as_ref()? {
             RefundId::Given(id) => Some(id),
             RefundId::Key(_) => None,

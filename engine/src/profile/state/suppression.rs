@@ -3,23 +3,25 @@
 //! It is a profile that the shard stores under the id's keyed hash, so decisions, merges and opt-ins find it like any other.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec::encode;
 use crate::collections::SortDyn;
-use crate::keys::{Micros, OptOut};
+use crate::keys::OptOut;
 use crate::limits::ERASED_ORDERS_PER_PROFILE;
 use crate::profile::command::trust::Trust;
-use crate::profile::ledger::contribution::{Line, OrderError, contribution};
-use crate::profile::ledger::facts::{Order, OrderFacts};
+use crate::profile::ledger::contribution::{OrderError, contribution};
+use crate::profile::ledger::facts::{Fact, Order, OrderFacts};
 use crate::profile::state::merges::Merges;
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::time::Timestamp;
 
 const HASHED_PREFIX: &str = "erased:";
+
+/// The hash of the refunds of an order that has none.
+const NO_REFUNDS: u32 = 0;
 
 /// Returns the text that replaces an erased id in a shard, and in an export of opt-outs.
 pub(crate) fn hashed_id(digest: u64) -> String {
@@ -32,19 +34,16 @@ pub fn parse_hashed_id(id: &str) -> Option<u64> {
     u64::from_str_radix(hex, 16).ok()
 }
 
-/// An order or a refund of an erased customer. Reports and budgets have counted it, so a later report must count nothing.
+/// An order of an erased customer. What reports and budgets have counted for it is final: a repeat counts nothing, and a
+/// call or a merge that would change it is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ErasedOrder {
     /// The key that the order's facts had.
     pub hash: u64,
     /// The time at which the order's facts would have expired.
     pub until: Timestamp,
-    /// The revenue that refunds have taken out of the reports, so that those of a merged id cannot exceed the order.
-    pub(crate) refunded: Micros,
-    /// A hash of the offers and the revenue that reports count, salted with the erased `orderId`.
-    pub(crate) fingerprint: u32,
-    /// True if none of the refunds has a `refundId`.
-    pub(crate) lacks_refund_ids: bool,
+    /// A hash of the order's refunds, salted with the erased `orderId`.
+    pub(crate) refunds: u32,
     pub(crate) kind: ErasedKind,
     /// The other ids that get this hash.
     pub heirs: Heirs,
@@ -59,8 +58,6 @@ pub(crate) enum ErasedKind {
     Counted,
     /// An order that only the profile has counted.
     Uncounted,
-    /// A refund that reports count.
-    Refund,
 }
 
 /// The ids that inherit the hash of an erased order, most first.
@@ -107,41 +104,13 @@ impl InteractionHistory {
         (!is_outranked && !order.is_redemption()).then_some(erased)
     }
 
-    /// Returns the report lines of the refunds that `order` has and its `erased` copy lacks, and notes those refunds.
-    /// They do not fit that copy unless both have the same offers and revenue.
-    pub(crate) fn keep_refunds(&mut self, order: &OrderFacts, mut erased: ErasedOrder) -> Vec<Line> {
-        let lines = contribution(order).lines;
-        if fingerprint(order, &lines) != erased.fingerprint {
-            return Vec::new();
-        }
-        let revenue_of =
-            |refund| lines.iter().filter(|line| line.refund == refund).map(|line| line.revenue.0).sum::<i64>();
-
-        // The two ids may have split the same money differently.
-        let has_same_sum = refunded(&lines) == erased.refunded;
-        if has_same_sum && erased.refunded.0 > 0 && (erased.lacks_refund_ids || lacks_refund_ids(order)) {
-            return Vec::new();
-        }
-
-        let mut kept = Vec::new();
-        let mut noted = Vec::new();
-        for (hashes, refund) in RefundHashes::all_of(order).into_iter().zip(1..) {
-            let left = revenue_of(0) - erased.refunded.0;
-            let is_known = hashes.sought.into_iter().any(|hash| self.erased(hash).is_some());
-            if is_known || left <= 0 && erased.refunded.0 > 0 {
-                continue;
-            }
-
-            let own = lines.iter().filter(|line| line.refund == refund);
-            kept.extend(own.map(|line| Line { revenue: Micros(line.revenue.0.max(-left)), ..*line }));
-            erased.refunded.0 -= revenue_of(refund).max(-left);
-            noted.extend(hashes.stored.map(|hash| erased.refund(hash)));
-        }
-
-        erased.lacks_refund_ids &= lacks_refund_ids(order);
-        noted.push(erased);
-        self.add_erased_orders(&noted);
-        kept
+    /// Returns true if one of `orders`, which a merge unites with this history, would bring a new refund for an erased order.
+    pub(crate) fn has_refund_of_erased_order(&self, mut orders: impl Iterator<Item = OrderFacts>) -> bool {
+        let is_new = |order: OrderFacts| {
+            let refunds = hash_of_refunds(&order);
+            refunds != NO_REFUNDS && self.erased_copy_of(&order).is_some_and(|erased| erased.refunds != refunds)
+        };
+        !self.merges.erased_orders().is_empty() && orders.any(is_new)
     }
 
     /// Returns whether the redemption with this hash was refunded before its erasure; `None` if none was erased.
@@ -149,24 +118,23 @@ impl InteractionHistory {
         self.erased(hash).filter(|order| now < order.until).map(|order| order.kind == ErasedKind::Undone)
     }
 
-    /// Returns the orders and refunds that the person's ids keep after an erasure. O(facts).
+    /// Returns the orders that the person's ids keep after an erasure. O(facts).
     pub fn orders_after_erasure(&self) -> Vec<ErasedOrder> {
         let reported = self.orders.iter().filter(|order| !order.id.is_empty() && order.reports().next().is_some());
-        let own = reported.flat_map(|order| ErasedOrder::all_of(&order));
+        let own = reported.filter_map(|order| ErasedOrder::of(&order));
         own.chain(self.merges.erased_orders().iter().copied()).collect()
     }
 
-    /// Adds erased orders. An erasure is never refused, so a full list drops refunds, then pages' orders, then the oldest.
+    /// Adds erased orders. An erasure is never refused, so a full list drops pages' orders, and then the oldest.
     pub(crate) fn add_erased_orders(&mut self, more: &[ErasedOrder]) {
         self.merges.change(|known| {
             let orders = &mut known.erased_orders;
             orders.extend(more);
-            orders
-                .sort_dyn_by_key(|order| (order.hash, order.kind, order.heirs, Reverse((order.refunded, order.until))));
+            orders.sort_dyn_by_key(|order| (order.hash, order.kind, order.heirs, Reverse(order.until), order.refunds));
             orders.dedup_by_key(|order| order.hash);
 
             if orders.len() > ERASED_ORDERS_PER_PROFILE {
-                orders.sort_dyn_by_key(|order| (order.kind == ErasedKind::Refund, order.heirs, Reverse(order.until)));
+                orders.sort_dyn_by_key(|order| (order.heirs, Reverse(order.until)));
                 orders.truncate(ERASED_ORDERS_PER_PROFILE);
                 orders.sort_dyn_by_key(|order| order.hash);
             }
@@ -176,45 +144,23 @@ impl InteractionHistory {
     }
 }
 
-fn refunded(lines: &[Line]) -> Micros {
-    Micros(lines.iter().filter(|line| line.refund > 0).map(|line| -line.revenue.0).sum())
-}
-
-fn lacks_refund_ids(order: &OrderFacts) -> bool {
-    order.counted_refunds().iter().all(|(id, _)| id.is_none())
-}
-
-fn fingerprint(order: &OrderFacts, lines: &[Line]) -> u32 {
-    let outcomes = lines.iter().filter(|line| line.refund == 0).map(|line| (line.claim.subject(), line.revenue));
-    xxh3_64(&encode(&(&order.id, BTreeSet::from_iter(outcomes)))) as u32
-}
-
-/// The hashes by which a merge recognizes a refund: by its `refundId`, or by its amount if either report has none.
-struct RefundHashes {
-    stored: [u64; 2],
-    sought: [u64; 2],
-}
-
-impl RefundHashes {
-    /// Returns the hashes of each refund that reports count, oldest first.
-    fn all_of(order: &OrderFacts) -> Vec<Self> {
-        let mut seen = BTreeMap::new();
-        let hashes = |(id, amount): (Option<&str>, Micros)| {
-            let number = *seen.entry(amount).and_modify(|count| *count += 1).or_insert(1_u32);
-            let [of_any, of_unnamed] =
-                [false, true].map(|lacks_id| xxh3_64(&encode(&(&order.id, amount, number, lacks_id))));
-            match id.map(|id| xxh3_64(&encode(&(&order.id, id)))) {
-                Some(of_id) => RefundHashes { stored: [of_id, of_any], sought: [of_id, of_unnamed] },
-                None => RefundHashes { stored: [of_unnamed, of_any], sought: [of_any; 2] },
-            }
-        };
-        order.counted_refunds().into_iter().map(hashes).collect()
+/// Returns a hash of the order's live refunds, also of those that wait for the order. It ignores their times and routes.
+fn hash_of_refunds(order: &OrderFacts) -> u32 {
+    let refunds =
+        order.facts.iter().filter(|fact| fact.is_live() && fact.refund_id().is_some() && !fact.message.is_copy);
+    let amount_of = |refund: &Fact| refund.message.amount.map(|amount| (amount.original, amount.currency));
+    let mut encoded = Vec::from_iter(refunds.map(|refund| encode(&(refund.given_refund_id(), amount_of(refund)))));
+    if encoded.is_empty() {
+        return NO_REFUNDS;
     }
+
+    encoded.sort_dyn_by_key(Vec::clone);
+    (xxh3_64(&encode(&(&order.id, encoded))) as u32).max(NO_REFUNDS + 1)
 }
 
 impl ErasedOrder {
-    /// Returns the entries that remain of an order.
-    fn all_of(order: &OrderFacts) -> Vec<Self> {
+    /// Returns what remains of an order; `None` if nothing must remain.
+    fn of(order: &OrderFacts) -> Option<Self> {
         let lines = contribution(order).lines;
         let heirs = if order.balance().is_confirmed() { Heirs::All } else { Heirs::NoDevices };
         let kind = match (order.is_redemption() && order.is_undone(), lines.is_empty(), heirs) {
@@ -222,33 +168,14 @@ impl ErasedOrder {
             (false, false, _) => ErasedKind::Counted,
             (false, true, Heirs::All) => ErasedKind::Uncounted,
             // A page may have invented the order, which must not stand in the way of the real one.
-            (false, true, Heirs::NoDevices | Heirs::Nobody) => return Vec::new(),
+            (false, true, Heirs::NoDevices | Heirs::Nobody) => return None,
         };
-
-        let refunded = refunded(&lines);
-        let fingerprint = fingerprint(order, &lines);
-        let own = ErasedOrder {
-            hash: order.hash,
-            until: order.until,
-            refunded,
-            fingerprint,
-            lacks_refund_ids: lacks_refund_ids(order),
-            kind,
-            heirs,
-        };
-        let refunds = if kind == ErasedKind::Counted { RefundHashes::all_of(order) } else { Vec::new() };
-        refunds.into_iter().flat_map(|hashes| hashes.stored).map(|hash| own.refund(hash)).chain([own]).collect()
+        Some(ErasedOrder { hash: order.hash, until: order.until, refunds: hash_of_refunds(order), kind, heirs })
     }
 
     /// Returns the entry as a linked device keeps it; `None` if a device does not get it.
     pub fn for_device(self) -> Option<Self> {
-        (self.heirs == Heirs::All && self.kind != ErasedKind::Refund)
-            .then_some(ErasedOrder { heirs: Heirs::Nobody, ..self })
-    }
-
-    /// Returns the entry for this order's refund with the hash `hash`.
-    fn refund(self, hash: u64) -> Self {
-        ErasedOrder { hash, refunded: Micros(0), kind: ErasedKind::Refund, ..self }
+        (self.heirs == Heirs::All).then_some(ErasedOrder { heirs: Heirs::Nobody, ..self })
     }
 }
 

@@ -9,9 +9,6 @@ pub type Offer = &'static str;
 /// The id of a message, an order or a refund. A decision has the key of the message that asked for it.
 pub type Key = u32;
 
-/// An order's revenue for each offer; `None` for an offer that it has not converted.
-pub type Revenues = [Option<i64>; 2];
-
 /// One report of a fact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -78,9 +75,9 @@ pub enum Trace {
     Id(Customer),
     /// An order that not only pages have reported.
     Order(Key),
-    /// An order that has converted an offer, the revenue that its refunds have taken back, and its revenues before them.
-    Conversion(Key, i64, Revenues),
-    /// A refund of such an order.
+    /// An order that has converted an offer.
+    Conversion(Key),
+    /// A refund that was not imported.
     Refund(Key),
     /// An order's use of an offer's code.
     Redemption(Key, Offer),

@@ -16,7 +16,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-pub use facts::{Action, Arm, Claim, Customer, Entry, Fact, Key, Offer, Revenues, Source, Trace};
+pub use facts::{Action, Arm, Claim, Customer, Entry, Fact, Key, Offer, Source, Trace};
 pub use numbers::{BIKE, CONTACT_LIMIT, COST_PER_ACTION, EXCHANGE_RATE, KIT, Numbers, OFFERS};
 use person::Person;
 
@@ -28,8 +28,6 @@ pub struct Ledger {
     erased: Vec<Vec<Entry>>,
     /// The messages of pages beyond their daily limits. A retry of one counts nothing either.
     uncounted: Vec<Entry>,
-    /// The refunds that merged ids have brought for erased orders.
-    late_refunds: Numbers,
 }
 
 impl Ledger {
@@ -50,7 +48,7 @@ impl Ledger {
         let customers = match entry.fact {
             Fact::Erasure => return self.erase(entry),
             Fact::OptIn { offer } => return self.opt_in(entry.customer, offer),
-            Fact::Merge { from } => return self.merge(entry, from),
+            Fact::Merge { .. } => return self.merge(entry),
             Fact::Redemption { order, offer } if !redeemers(order, offer).is_empty() => Vec::new(),
             Fact::Redemption { order, offer } => return self.redeem(entry, order, offer),
             // The refund is noted under each id that has redeemed, so that a later merge does not extend it.
@@ -97,7 +95,7 @@ impl Ledger {
 
     /// Returns the reports, budgets, experiment arms and training labels. They see only live facts.
     pub fn totals(&self) -> Numbers {
-        let mut numbers = self.late_refunds.clone();
+        let mut numbers = Numbers::default();
         for customer in self.customers() {
             let person = Person::new(self.entries_of(customer)).live();
             numbers.add_reports(&person);

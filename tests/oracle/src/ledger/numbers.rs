@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::facts::{Arm, Customer, Fact, Offer};
-use super::orders::Order;
+
 use super::person::{Person, any_joins};
 
 /// The offer whose budget pays for impressions.
@@ -94,14 +94,6 @@ impl Numbers {
                 self.count(column("refunds"), order.refunds.len());
                 self.add(column("revenue"), if order.earner() == Some(offer) { order.net } else { 0 });
             }
-        }
-    }
-
-    /// Adds one refund of an order to the reports.
-    pub(super) fn add_refund(&mut self, order: &Order, amount: i64) {
-        for offer in OFFERS.into_iter().filter(|offer| order.conversion(offer).is_some()) {
-            self.add(format!("report {offer} refunds"), 1);
-            self.add(format!("report {offer} revenue"), if order.earner() == Some(offer) { -amount } else { 0 });
         }
     }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::facts::{Arm, Claim, Fact, Key, Offer, Revenues, Source};
-use super::numbers::{EXCHANGE_RATE, OFFERS};
+use super::facts::{Arm, Claim, Fact, Key, Offer, Source};
+use super::numbers::EXCHANGE_RATE;
 use super::person::{Outcome, Person, Proposition, Time};
 
 pub(super) struct Order {
@@ -40,16 +40,6 @@ impl Order {
 
     pub(super) fn implies_impression(&self, offer: Offer) -> bool {
         self.reported.contains(&offer)
-    }
-
-    /// Returns the revenue before refunds that each offer gets; `None` for an offer without a conversion.
-    pub(super) fn revenues(&self) -> Revenues {
-        let revenue = |offer| if self.earner() == Some(offer) { self.net + self.refunded() } else { 0 };
-        OFFERS.map(|offer| self.conversion(offer).map(|_| revenue(offer)))
-    }
-
-    pub(super) fn refunded(&self) -> i64 {
-        self.refunds.iter().map(|(_, amount)| amount).sum()
     }
 
     /// Returns the offer that gets the revenue: the first that was not withheld.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::facts::{Customer, Entry, Fact, Key, Offer, Revenues, Source, Trace};
+use super::facts::{Customer, Entry, Fact, Key, Offer, Source, Trace};
 use super::person::Person;
 use super::{Ledger, Numbers, OFFERS};
 
@@ -57,39 +57,36 @@ impl Ledger {
         self.has(customer, Fact::Erased(Trace::Order(id))) && !self.entries_of(customer).any(is_report)
     }
 
-    /// Returns the refunded revenue of an erased order, and its revenues; `None` unless that order has converted an offer.
-    fn erased_refunds(&self, customer: Customer, id: Key) -> Option<(i64, Revenues)> {
-        let amounts = self.entries_of(customer).filter_map(|entry| match entry.fact {
-            Fact::Erased(Trace::Conversion(order, refunded, revenues)) if order == id => Some((refunded, revenues)),
+    /// Returns the live refunds that a merge would bring for erased orders, each with whether the erased order had it too.
+    fn refunds_of_erased_orders(&self, merge: Entry) -> Vec<bool> {
+        let Fact::Merge { from } = merge.fact else { return Vec::new() };
+        let has = |trace| [merge.customer, from].into_iter().any(|id| self.has(id, Fact::Erased(trace)));
+        let entries = self.entries_of(merge.customer).chain(self.entries_of(from));
+        let refunds = entries.filter(|entry| entry.source != Source::Imported).filter_map(|entry| match entry.fact {
+            Fact::Refund { order, refund, .. } if has(Trace::Conversion(order)) => Some(has(Trace::Refund(refund))),
             _ => None,
         });
-        amounts.max()
+        refunds.collect()
     }
 
-    /// Unites two persons. An order that has converted before an erasure counts only with its further refunds.
-    pub(super) fn merge(&mut self, merge: Entry, from: Customer) {
-        let customer = merge.customer;
-        let orders = [customer, from].map(|id| Person::new(self.entries_of(id)).live().orders());
-        self.entries.push(merge);
+    /// Returns true if the entry is a merge that brings a refund of an erased order. The product may refuse it.
+    pub fn brings_refund_of_erased_order(&self, entry: Entry) -> bool {
+        !self.refunds_of_erased_orders(entry).is_empty()
+    }
 
-        for order in orders.iter().flatten().filter(|order| order.earner().is_some()) {
-            for &(refund, amount) in &order.refunds {
-                let erased = self.erased_refunds(customer, order.id);
-                let Some((refunded, revenues)) = erased.filter(|(_, revenues)| *revenues == order.revenues()) else {
-                    continue;
-                };
-                let amount = amount.min(order.net + order.refunded() - refunded);
-                if amount > 0 && !self.has(customer, Fact::Erased(Trace::Refund(refund))) {
-                    self.late_refunds.add_refund(order, amount);
-                    let traces = [Trace::Refund(refund), Trace::Conversion(order.id, refunded + amount, revenues)];
-                    self.entries.extend(traces.map(|trace| Entry { fact: Fact::Erased(trace), ..merge }));
-                }
-            }
-        }
+    /// Returns true if the entry is a merge that would lose such a refund. The product must refuse it.
+    pub fn loses_refund_of_erased_order(&self, entry: Entry) -> bool {
+        self.refunds_of_erased_orders(entry).contains(&false)
+    }
+
+    /// Unites two persons. An order that has converted before an erasure does not count again.
+    pub(super) fn merge(&mut self, merge: Entry) {
+        let customer = merge.customer;
+        self.entries.push(merge);
 
         let is_repeat = |entry: &Entry| match entry.fact {
             Fact::Order { order, .. } | Fact::Refund { order, .. } | Fact::CodeUse { order, .. } => {
-                self.erased_refunds(customer, order).is_some()
+                self.has(customer, Fact::Erased(Trace::Conversion(order)))
             }
             _ => false,
         };
@@ -108,7 +105,7 @@ impl Ledger {
         self.has(id, Fact::Erased(Trace::Id(id)))
     }
 
-    /// Notes a call that was refused for lack of room. Such a merge still gives each person the opt-outs of the other.
+    /// Notes a call that was refused for lack of room, or because of an erased order. Such a merge still gives each person the opt-outs of the other.
     pub fn refuse(&mut self, entry: Entry) {
         let Fact::Merge { from } = entry.fact else { return };
         let mut opt_outs: Vec<Entry> = self.entries_of(from).chain(self.entries_of(entry.customer)).collect();
@@ -152,7 +149,7 @@ impl Ledger {
         }
     }
 
-    /// Returns a person's orders, redemptions and uses of codes that every redeeming id has refunded.
+    /// Returns a person's orders, refunds, redemptions and uses of codes that every redeeming id has refunded.
     fn traces(&self, customer: Customer) -> Vec<Trace> {
         let is_undone = |order, offer| {
             let refund = Fact::CodeRefund { order, offer };
@@ -163,17 +160,14 @@ impl Ledger {
         };
         let traces = self.entries_of(customer).filter_map(|entry| match entry.fact {
             Fact::Order { order, .. } if entry.source != Source::Page => Some(Trace::Order(order)),
+            Fact::Refund { refund, .. } if entry.source != Source::Imported => Some(Trace::Refund(refund)),
             Fact::Redemption { order, offer } => Some(Trace::Redemption(order, offer)),
             Fact::CodeRefund { order, offer } if is_undone(order, offer) => Some(Trace::CodeRefund(order, offer)),
             _ => None,
         });
         let mut traces = Vec::from_iter(traces);
-        for order in
-            Person::new(self.entries_of(customer)).live().orders().iter().filter(|order| order.earner().is_some())
-        {
-            traces.push(Trace::Conversion(order.id, order.refunded(), order.revenues()));
-            traces.extend(order.refunds.iter().map(|(refund, _)| Trace::Refund(*refund)));
-        }
+        let orders = Person::new(self.entries_of(customer)).live().orders();
+        traces.extend(orders.iter().filter(|order| order.earner().is_some()).map(|order| Trace::Conversion(order.id)));
         traces
     }
 

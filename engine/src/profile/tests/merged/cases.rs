@@ -341,9 +341,7 @@ fn ticks_drop_the_hashes_of_erased_orders_and_keep_the_opt_outs() {
     let orders = [1, 2].map(|days: u8| ErasedOrder {
         hash: days.into(),
         until: START.plus_ms(i64::from(days) * DAY_MS),
-        refunded: Micros(0),
-        fingerprint: 0,
-        lacks_refund_ids: true,
+        refunds: 0,
         kind: ErasedKind::Counted,
         heirs: Heirs::All,
     });
