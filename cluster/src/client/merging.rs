@@ -588,8 +588,9 @@ impl Handle {
 fn still_shares_opt_outs(error: &Error) -> bool {
     match error {
         Error::Unmergeable(reason) => {
-            let known = [Unmergeable::TooMany, Unmergeable::RefundOfErasedOrder];
-            reason == TOO_LARGE || known.iter().any(|known| known.to_string() == *reason)
+            reason == TOO_LARGE
+                || *reason == Unmergeable::TooMany.to_string()
+                || Unmergeable::is_about_erased_order(reason)
         }
         Error::Unavailable { reason, .. } => *reason == Refusal::MemoryLow.to_string(),
         // A page gets `Invalid` once it has used up its share of the target's links.

@@ -568,14 +568,10 @@ impl Sender<'_> {
 
         match merged {
             Some(Error::Unmergeable(reason))
-                if [
-                    Unmergeable::IntoVisitor,
-                    Unmergeable::TooMany,
-                    Unmergeable::GivenUp,
-                    Unmergeable::RefundOfErasedOrder,
-                ]
-                .iter()
-                .any(|known| known.to_string() == reason) =>
+                if Unmergeable::is_about_erased_order(&reason)
+                    || [Unmergeable::IntoVisitor, Unmergeable::TooMany, Unmergeable::GivenUp]
+                        .iter()
+                        .any(|known| known.to_string() == reason) =>
             {
                 Err(Problem::invalid("/previousId", format!("cannot be merged: {reason}")))
             }

@@ -319,13 +319,21 @@ async fn a_merge_that_brings_a_new_refund_of_an_erased_order_is_refused_and_shar
         for value in values {
             order(&shop, "lead", "1", *value).await;
         }
-        opt_out(&shop, "ann").await;
+        opt_out(&shop, if from == "lead" { "ann" } else { "lead" }).await;
         assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
         let before = totals(&shop).await;
 
-        assert_eq!(merge(&shop, from, into).await, 409, "{values:?} from {from}");
+        let path = format!("/api/v1/profiles/{into}/merge");
+        let reply = shop.node.call("POST", &path, &json!({"from": from}).to_string()).await;
+        assert_eq!(reply.status, 409, "{values:?} from {from}");
+        let refusal = reply.json().to_string();
+        let side = if from == "lead" { "source" } else { "target" };
+        assert!(refusal.contains(&format!("delete the {side} profile")), "{values:?}: {refusal}");
+        assert_eq!(status(&shop, "GET", "profiles/ann", Value::Null).await, 404, "{from}");
         assert_eq!(totals(&shop).await, before);
-        assert_eq!(names(&shop.recommend("lead").await), NOTHING);
+        for id in ["ann", "lead"] {
+            assert_eq!(names(&shop.recommend(id).await), NOTHING);
+        }
 
         // The error's advice works.
         assert_eq!(status(&shop, "DELETE", "profiles/lead", Value::Null).await, 204);

@@ -54,12 +54,33 @@ pub enum Unmergeable {
     /// The source is a customer, and the target is a visitor. The next sign-in on that device would merge two customers.
     #[error("a customer cannot be merged into a visitor; merge in the other direction")]
     IntoVisitor,
-    /// One profile has a refund of an order that was erased with the other one.
+    /// The profile on this side has a refund of an order that was erased with the other one.
     #[error(
-        "one profile has a refund of an order that was erased with the other profile, and can no longer be refunded; \
-         if both ids are the person who asked for the erasure, delete the remaining profile too"
+        "the {0} profile has a refund of an order that was erased with the other profile, and the counts of an erased \
+         order are final; if both ids are the person who asked for the erasure, delete the {0} profile too; the reports \
+         keep what they have counted for each id"
     )]
-    RefundOfErasedOrder,
+    RefundOfErasedOrder(MergeSide),
+}
+
+/// One of the two profiles of a merge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+pub enum MergeSide {
+    /// The profile that is merged into the other one.
+    #[error("source")]
+    Source,
+    /// The profile that remains.
+    #[error("target")]
+    Target,
+}
+
+impl Unmergeable {
+    /// Returns true if `message` is the text of [`Unmergeable::RefundOfErasedOrder`].
+    pub fn is_about_erased_order(message: &str) -> bool {
+        [MergeSide::Source, MergeSide::Target]
+            .into_iter()
+            .any(|side| Unmergeable::RefundOfErasedOrder(side).to_string() == message)
+    }
 }
 
 /// An unfinished merge, as a shard's leader sees it.
@@ -369,8 +390,10 @@ impl<L: StateReader> Draft<'_, L> {
         profile.prune_buckets(self.now());
 
         let history = profile.interactions.get_or_insert_default();
-        if history.has_refund_of_erased_order(history.orders.iter().chain(orders.iter())) {
-            return Err(Refusal::Unmergeable(Unmergeable::RefundOfErasedOrder));
+        for (side, orders) in [(MergeSide::Source, &orders), (MergeSide::Target, &history.orders)] {
+            if history.has_refund_of_erased_order(orders.iter()) {
+                return Err(Refusal::Unmergeable(Unmergeable::RefundOfErasedOrder(side)));
+            }
         }
 
         for (id, terms) in &transfer.accounts {

@@ -278,7 +278,8 @@ impl Merges {
 
     /// Returns true if the id was erased, and only its opt-outs and the hashes of its orders are left.
     pub fn is_erased(&self) -> bool {
-        self.0.as_ref().is_some_and(|known| known.is_erased)
+        // An open merge needs the id. If the merge is refused, the profile becomes a suppression again.
+        self.0.as_ref().is_some_and(|known| known.is_erased) && !self.is_open()
     }
 
     /// Returns the orders that the person had before an erasure, sorted by hash.
