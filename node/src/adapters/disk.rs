@@ -167,12 +167,11 @@ fn disk_error(operation: &'static str, name: &str, error: &io::Error) -> DiskErr
 impl Disk for FileDisk {
     fn create(&self, name: &str) -> Result<(), DiskError> {
         check_name(name)?;
-        let mut open = self.open.lock().expect("no holder panics");
         let created = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(self.path.join(name));
-        open.insert(
-            name.to_owned(),
-            created.and_then(OpenFile::new).map_err(|error| disk_error("create", name, &error))?,
-        );
+        let file = created.and_then(OpenFile::new).map_err(|error| disk_error("create", name, &error))?;
+
+        // Every append needs this lock, so it is not held while the file system works.
+        self.open.lock().expect("no holder panics").insert(name.to_owned(), file);
         Ok(())
     }
 
@@ -229,8 +228,9 @@ impl Disk for FileDisk {
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         check_name(from)?;
         check_name(to)?;
-        let mut open = self.open.lock().expect("no holder panics");
         fs::rename(self.path.join(from), self.path.join(to)).map_err(|error| disk_error("rename", from, &error))?;
+
+        let mut open = self.open.lock().expect("no holder panics");
         open.remove(to);
         if let Some(file) = open.remove(from) {
             open.insert(to.to_owned(), file);
