@@ -21,6 +21,7 @@ use proffer_engine::profile::command::decision::{Decision, RemovalReason};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{DecisionId, Position};
 use proffer_engine::profile::ledger::facts::OrderReport;
+use proffer_engine::profile::packed::impressions::Impressions;
 use proffer_engine::profile::records::LoggedDecision;
 use proffer_engine::profile::slots::{SLOTS, Slot};
 use proffer_engine::profile::state::codes::PersonalCode;
@@ -456,7 +457,7 @@ pub struct ProfileView {
     /// The customer's row of each schema, as column names and values.
     pub rows: Vec<(SchemaKey, Vec<(Arc<str>, Value)>)>,
     /// The customer's impressions, oldest first.
-    pub exposures: Vec<Exposure>,
+    pub exposures: Impressions,
     /// The customer's outcomes, opt-outs, reservations and idempotency keys.
     pub interactions: Option<Box<InteractionHistory>>,
     /// Time of an anonymous visitor's last recorded visit; `None` for a known customer.
@@ -466,12 +467,12 @@ pub struct ProfileView {
 impl ProfileView {
     /// Returns a profile with only the customer's impressions and interactions, to ask it for counts. O(history).
     pub fn history(&self) -> Profile {
-        let exposures = self.exposures.as_slice().into();
+        let exposures = self.exposures.clone();
         Profile { exposures, interactions: self.interactions.clone(), ..Profile::default() }
     }
 
     /// Returns the customer's impressions, oldest first, each with the value that it was reported with.
-    pub fn impressions(&self) -> impl Iterator<Item = (&Exposure, Option<Micros>)> {
+    pub fn impressions(&self) -> impl Iterator<Item = (Exposure, Option<Micros>)> {
         let values = self.interactions.iter().flat_map(|history| history.values_of(&self.exposures));
         self.exposures.iter().zip(values.chain(std::iter::repeat(None)))
     }

@@ -2,7 +2,7 @@
 //! numbers do not depend on optimization: `cargo test -p proffer-engine --bench memory` prints the same.
 
 use proffer_engine::keys::{
-    CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, SchemaKey, Symbol, TenantId,
+    CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, TenantId,
 };
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{
@@ -23,8 +23,8 @@ const EXPOSURES: u32 = 10;
 const LEADER: Leader = Leader { term: 1, replica: 1 };
 const START: Timestamp = Timestamp(400_000 * HOUR_MS);
 
-/// Most that a profile with ten exposures may take beside what the channel sends of it. The exposures are 200 bytes of that.
-const TARGET: f64 = 300.0;
+/// The most heap bytes that a profile with its attributes and ten exposures may take.
+const TARGET: f64 = 350.0;
 
 fn run(state: &mut ShardState, now: Timestamp, op: ShardOp) {
     let command = ShardCommand { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() };
@@ -107,15 +107,6 @@ fn shard(exposures: u32, restored: bool) -> ShardState {
     if restored { ShardState::decode_chunks(state.encode_chunks()).expect("just written") } else { state }
 }
 
-/// The data that a channel sends of a customer, as any store would hold it: id, attributes, segments, rows.
-type Sent = (Box<str>, Box<[(Symbol, Value)]>, Box<[Symbol]>, Vec<(SchemaKey, Box<[(Symbol, Value)]>)>);
-
-fn sent() -> Vec<Sent> {
-    let attributes = |number: u32| (0..ATTRIBUTES).map(move |index| (Symbol(index), Value::Number(f64::from(number))));
-    let one = |number: u32| (Box::from(&*customer(number).0), attributes(number).collect(), Box::default(), Vec::new());
-    (0..PROFILES).map(one).collect()
-}
-
 /// Heap bytes a profile, of something that holds all of them.
 fn weigh<T>(make: impl FnOnce() -> T) -> f64 {
     let region = Region::new(COUNTED);
@@ -127,17 +118,14 @@ fn weigh<T>(make: impl FnOnce() -> T) -> f64 {
 }
 
 fn main() {
-    let sent = weigh(sent);
-    eprintln!(
-        "heap bytes a profile, {PROFILES} profiles of {ATTRIBUTES} attributes; what a channel sends of one takes {sent:.0}"
-    );
+    eprintln!("heap bytes a profile, {PROFILES} profiles of {ATTRIBUTES} attributes");
     for restored in [false, true] {
         let how = if restored { "read from a snapshot" } else { "as it grew" };
         for exposures in [0, EXPOSURES] {
             let all = weigh(|| shard(exposures, restored));
-            let beside = all - sent;
-            eprintln!("{exposures:>2} exposures, {how}: {all:.0} in all, {beside:.0} beside");
-            assert!(beside <= TARGET, "more than {TARGET} bytes beside what the channel sends");
+
+            eprintln!("{exposures:>2} exposures, {how}: {all:.0}");
+            assert!(all <= TARGET, "more than {TARGET} bytes");
         }
     }
 }

@@ -405,7 +405,7 @@ impl Workload {
             let category = offer.body.category_id.as_ref().and_then(|id| catalog.categories().key_of(&id.0));
             let channel = catalog.channel_of(placement).expect("of the channel");
             let exposure = Exposure::new(NOW.plus_ms(-age), offer.key, creative, channel, placement);
-            profile.push_exposure(exposure.in_category(category));
+            profile.exposures.insert(exposure.in_category(category));
             for cap in catalog.caps(offer.key) {
                 let used = Used::Calendar(frame.week, 1 + dice.below(3));
                 if interactions.cap_uses.of(cap.cap).is_empty() {
@@ -419,7 +419,7 @@ impl Workload {
 
     /// A profile without attributes: nobody's conditions hold.
     pub fn stranger(&self, seed: u64) -> Profile {
-        Profile { attributes: Box::default(), ..self.profile(seed) }
+        Profile { attributes: Default::default(), ..self.profile(seed) }
     }
 
     fn request(&self, slots: Vec<SlotRequest>) -> Request {

@@ -137,6 +137,10 @@ pub const PROFILE_TRANSFER_BYTES: usize = 3 << 20;
 pub const PROPOSITIONS_PER_TAKE: usize = 10_000;
 /// Target size in memory of one piece of an encoded shard, in bytes. A single profile may exceed it.
 pub const PIECE_BYTES: usize = 1_024 * 1_024;
+/// The largest weight of a profile that a shard keeps packed, in bytes. A larger one takes too long to unpack for each call.
+pub const PACKED_PROFILE_BYTES_MAX: usize = 4 * 1_024;
+/// The number of small profiles that a shard keeps open after their use, for each slot that it holds.
+pub const OPEN_PROFILES_PER_SLOT: usize = 32;
 /// The memory, in bytes, of the data that one handover moves between shards. A larger slot moves alone.
 pub const PARCEL_BYTES: usize = 4 * 1_024 * 1_024;
 /// The bytes of an encoded parcel that one command carries.

@@ -223,7 +223,7 @@ impl Node {
         let mut counted = Counted::default();
         for shard in 0..SHARDS {
             let state = ShardState::decode_chunks(self.stored(Group::Shard(ShardId(shard))).await).unwrap();
-            counted.profiles.extend(state.profiles_of(&tenant).map(|(id, profile)| (id, profile.clone())));
+            counted.profiles.extend(state.profiles_of(&tenant).map(|(id, profile)| (id, profile.into_owned())));
             counted.evidence.push(state.evidence(&tenant).cloned());
             let accounts = state.accounts();
             let units =

@@ -82,7 +82,17 @@ impl Inputs {
         let Inputs { view, learned, at, seed, .. } = self;
         let reader = self.overlay.view(&self.state);
         let id = self.profile_id();
-        decide(&view.snapshot, reader.subject(&id), &mut Binding::new(), escrow, learned, request, at, *seed, scratch)
+        decide(
+            &view.snapshot,
+            reader.load(&id).subject(),
+            &mut Binding::new(),
+            escrow,
+            learned,
+            request,
+            at,
+            *seed,
+            scratch,
+        )
     }
 
     /// Repeats the shard's decision, with the larger work budget of an explanation.
@@ -115,8 +125,8 @@ impl Inputs {
             rows: scratch.take_rows(),
             strata: scratch.strata(),
         };
-        let trace =
-            is_traced.then(|| Box::new(Trace::new(reader.subject(&self.profile_id()), &self.request, read, &decision)));
+        let trace = is_traced
+            .then(|| Box::new(Trace::new(reader.load(&self.profile_id()).subject(), &self.request, read, &decision)));
         Ok((decision, trace))
     }
 
@@ -159,7 +169,7 @@ impl Inputs {
         let reader = self.overlay.view(&self.state);
         ask(Situation {
             snapshot: &self.view.snapshot,
-            subject: reader.subject(&self.profile_id()),
+            subject: reader.load(&self.profile_id()).subject(),
             escrow: &reader.escrow(self.view.number),
             learned: &self.learned,
             request: &self.request,
@@ -232,7 +242,8 @@ impl Inputs {
     fn write_of(&self, decision: &Decision) -> Option<ShardOp> {
         let Inputs { view, request, at, .. } = self;
         let reader = self.overlay.view(&self.state);
-        let subject = reader.subject(&self.profile_id());
+        let loaded = reader.load(&self.profile_id());
+        let subject = loaded.subject();
 
         let enrollments = enrollments_of(&view.snapshot, subject.profile, request, decision, at);
         let taking = Taking {

@@ -131,6 +131,16 @@ impl ShardRequest {
         }
     }
 
+    /// Returns the customer of a decision, an outcome or a code, whose profile the leader reads before it writes.
+    pub(crate) fn customer(&self) -> Option<(&TenantId, &CustomerId)> {
+        match self {
+            ShardRequest::Decide(decide) => Some((&decide.request.tenant, &decide.request.customer)),
+            ShardRequest::Record(record) => Some((record.event.tenant(), record.event.customer())),
+            ShardRequest::Code(code) => Some((&code.request.tenant, &code.request.customer)),
+            _ => None,
+        }
+    }
+
     /// Returns the trust level of the caller.
     pub(crate) fn trust(&self) -> Trust {
         match self {

@@ -89,7 +89,7 @@ impl ShardLeader {
         let revision = in_force.revision;
         let waits_until = if let CallStage::AwaitsUnits(until) = stage { Some(until) } else { None };
         let planned = if let CallStage::Planned(done) = stage {
-            done.is_fresh(overlay.view(state).profile(&params.id), now).then_some((done.plan, done.revision))
+            done.is_fresh(overlay.view(state).profile(&params.id).as_deref(), now).then_some((done.plan, done.revision))
         } else {
             scratch.steps = Some(budget.min(BATCH_STEPS_MAX));
             let planner = Planner { request, params: &params, attempts, state, overlay, view, binding, scratch };
@@ -200,7 +200,7 @@ impl ShardLeader {
         if view.catalog.metrics().is_empty() {
             return ShardOp::Take(take);
         }
-        measuring::measure_take(&view.catalog, self.overlay.view(&self.state).profile(id), take)
+        measuring::measure_take(&view.catalog, self.overlay.view(&self.state).profile(id).as_deref(), take)
     }
 
     /// Logs a panic and resets the caches, which may be half written.

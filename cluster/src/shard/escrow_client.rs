@@ -115,7 +115,7 @@ impl EscrowClient {
             ShardOp::Merge(merge) => {
                 self.note_held(state, &merge.tenant, &merge.customer);
                 let held = match &merge.step {
-                    MergeStep::Receive(transfer) => &transfer.units.held[..],
+                    MergeStep::Receive(transfer) => transfer.units.held.clone(),
                     MergeStep::Reopen => state.sealed(&merge.tenant, &merge.customer),
                     MergeStep::Expect { .. }
                     | MergeStep::Seal { .. }
@@ -126,12 +126,13 @@ impl EscrowClient {
                     | MergeStep::Suppress { .. }
                     | MergeStep::Redirect { .. }
                     | MergeStep::Remember(_)
-                    | MergeStep::Unlink => &[],
+                    | MergeStep::Unlink => Vec::new(),
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));
 
                 let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
-                let own = state.profile(&id).and_then(|profile| profile.interactions.as_ref());
+                let profile = state.profile(&id);
+                let own = profile.as_ref().and_then(|profile| profile.interactions.as_ref());
                 // The units of orders are lent, or come back.
                 if matches!(merge.step, MergeStep::Seal { .. } | MergeStep::Reopen) {
                     for order in own.iter().flat_map(|history| history.orders.iter()) {
@@ -443,7 +444,8 @@ impl EscrowClient {
             return;
         }
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-        let Some(interactions) = state.profile(&id).and_then(|profile| profile.interactions.as_ref()) else { return };
+        let profile = state.profile(&id);
+        let Some(interactions) = profile.as_ref().and_then(|profile| profile.interactions.as_ref()) else { return };
         for account in interactions.reservations.iter().filter_map(|held| global(&held.account)) {
             self.touched.insert(account);
             self.freed.insert(account);

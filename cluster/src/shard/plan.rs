@@ -1,6 +1,7 @@
 //! Plans a decision: its answer and the units that it takes. A short decision is planned in the shard's batch, and a
 //! long one on a copy of the state (docs/adr/0043).
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -119,7 +120,7 @@ impl PlanJob {
         let binding = &mut Binding::new();
         let scratch = &mut Scratch::new();
         let plan = guarded(|| Planner { request, params, attempts, state, overlay, view, binding, scratch }.plan());
-        let profile = overlay.view(state).profile(&params.id).cloned();
+        let profile = overlay.view(state).profile(&params.id).map(Cow::into_owned);
         Offloaded { plan, revision: *revision, profile, at: params.at.now }
     }
 }
@@ -170,12 +171,13 @@ impl Planner<'_> {
         let reader = overlay.view(state);
         request.exclude_offers.extend(offers_on_page(&reader, id, call, now));
 
+        let loaded = reader.load(id);
+        let subject = loaded.subject();
         let escrow = Searched::new(&reader, view.number, hides_escrow);
         let noting = Noting::new(&escrow);
         let seen: &dyn EscrowView = if call.trace { &noting } else { &escrow };
         scratch.notes_selections = true;
-        let mut decision =
-            decide(&view.snapshot, reader.subject(id), binding, seen, learned, &request, &at, seed, scratch);
+        let mut decision = decide(&view.snapshot, subject, binding, seen, learned, &request, &at, seed, scratch);
         if let Some(spender) = decision.remarks.over_budget {
             return Err(view.over_budget(spender));
         }
@@ -205,12 +207,12 @@ impl Planner<'_> {
             let rows = scratch.take_rows();
             let strata = scratch.strata();
             let read = Read { at, seed, escrow: noted, refused, contention, learned, rows, strata };
-            Box::new(Trace::new(reader.subject(id), &request, read, &decision))
+            Box::new(Trace::new(subject, &request, read, &decision))
         });
 
         let decision_id = decision_id(seed, now, attempts.proposed);
         let held = reader.escrow(view.number);
-        let profile = reader.profile(id);
+        let profile = subject.profile;
         let mut enrollments = enrollments_of(&view.snapshot, profile, &request, &decision, &at);
         // Such a caller is not enrolled. Its profile only notes the arm, once.
         if call.is_excess {
@@ -229,9 +231,9 @@ impl Planner<'_> {
             page: call.page,
             provenance: call.provenance(),
         };
-        let take = take_of(&view.snapshot, reader.subject(id), binding, &held, &request, &decision, &at, taking);
+        let take = take_of(&view.snapshot, subject, binding, &held, &request, &decision, &at, taking);
 
-        let facts = DecisionFacts::new(&view.catalog, reader.subject(id), &request, &decision);
+        let facts = DecisionFacts::new(&view.catalog, subject, &request, &decision);
         let facts = DecisionFacts { alias_hash, features: scratch.features.take(), is_traced: call.trace, ..facts };
         let (take, uncommitted) = match take {
             Some(mut take) => {

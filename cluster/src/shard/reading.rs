@@ -6,10 +6,11 @@ use std::sync::Arc;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::decide::analysis::audience::Audience;
 use proffer_engine::decide::request::Request;
-use proffer_engine::keys::{CustomerId, OfferKey, OptOut, Symbol, TenantId};
+use proffer_engine::keys::{CustomerId, OfferKey, OptOut, TenantId};
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::apply::visitors::visitor_key_of;
 use proffer_engine::profile::command::{Counted, Position, TakeAccount};
+use proffer_engine::profile::packed::values::Values;
 use proffer_engine::profile::records::LogOffset;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::state::merges::{LoggedId, Merges};
@@ -19,7 +20,6 @@ use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
-use proffer_engine::value::Value;
 
 use crate::catalog::view::InForce;
 use crate::inbox::dry_run::Inputs;
@@ -103,12 +103,12 @@ impl ShardLeader {
 
 fn view_profile(state: &ShardState, id: &ProfileId, now: Timestamp) -> Option<ProfileView> {
     let (profile, symbols) = state.profile(id).zip(state.symbols(&id.tenant))?;
-    let mut profile = profile.clone();
+    let mut profile = profile.into_owned();
     profile.unpack_opt_outs();
     profile.hide_expired_reservations(now);
 
-    let named = |named: &[(Symbol, Value)]| {
-        named.iter().map(|(symbol, value)| (Arc::clone(symbols.name(*symbol)), value.clone())).collect::<Vec<_>>()
+    let named = |values: &Values| {
+        values.unpacked().map(|(symbol, value)| (Arc::clone(symbols.name(symbol)), value)).collect::<Vec<_>>()
     };
     let mut segments: Vec<_> = profile.segments.iter().map(|symbol| Arc::clone(symbols.name(*symbol))).collect();
     segments.sort_unstable();
@@ -117,7 +117,7 @@ fn view_profile(state: &ShardState, id: &ProfileId, now: Timestamp) -> Option<Pr
         attributes: named(&profile.attributes),
         segments,
         rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
-        exposures: profile.exposures.to_vec(),
+        exposures: profile.exposures,
         interactions: profile.interactions,
         last_visit: profile.visitor.map(|visitor| visitor.last_visit),
     })
@@ -126,7 +126,8 @@ fn view_profile(state: &ShardState, id: &ProfileId, now: Timestamp) -> Option<Pr
 /// Returns the units of each account whose reservations have expired by `now`, but that no command has freed yet.
 fn expired_reservations(state: &ShardState, now: Timestamp) -> BTreeMap<AccountId, u64> {
     let mut units = BTreeMap::new();
-    for history in state.due(now).profiles.iter().filter_map(|id| state.profile(id)?.interactions.as_ref()) {
+    for profile in state.due(now).profiles.iter().filter_map(|id| state.profile(id)) {
+        let Some(history) = &profile.interactions else { continue };
         for held in history.reservations.iter().filter(|held| held.expires_at <= now) {
             if let TakeAccount::Global { account, amount } = held.account {
                 *units.entry(account).or_default() += amount;
@@ -169,7 +170,8 @@ pub(super) fn look_up(
             ShardAnswer::Transfer(Box::new(state.transfer(&id(customer), *merge).ok_or(Error::Unknown)?))
         }
         Lookup::Arrival { customer, merge } => {
-            let arrivals = state.profile(&id(customer)).and_then(Profile::merges).map_or(&[][..], Merges::arrivals);
+            let profile = state.profile(&id(customer));
+            let arrivals = profile.as_deref().and_then(Profile::merges).map_or(&[][..], Merges::arrivals);
             let found = arrivals.iter().find(|arrival| arrival.merge == *merge);
             ShardAnswer::Arriving(found.map(|arrival| arrival.arriving))
         }
@@ -243,7 +245,7 @@ fn find_histories(state: &ShardState, tenant: &TenantId, scopes: &[HistoryScope]
         if unseen.is_empty() {
             break;
         }
-        for scope in scopes_with_data(profile) {
+        for scope in scopes_with_data(&profile) {
             unseen.remove(&scope);
         }
     }
@@ -275,5 +277,5 @@ fn seen_offers(profile: &Profile) -> impl Iterator<Item = OfferKey> {
     let older = profile.interactions.iter().flat_map(|interactions| &interactions.older);
     let older = older.filter_map(|(counted, _)| if let Counted::Offer(offer) = counted { Some(*offer) } else { None });
     let outcomes = profile.outcomes().iter().map(|outcome| outcome.offer);
-    profile.exposures.iter().map(|seen| seen.offer).chain(outcomes).chain(older)
+    profile.exposures.kinds().map(|kind| kind.last.offer).chain(outcomes).chain(older)
 }

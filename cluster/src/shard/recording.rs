@@ -105,7 +105,7 @@ impl ShardLeader {
             let (id, digest) = identify(&past.tenant, &past.customer);
             let now = self.log_time();
             if let Some(view) = self.context.views.load().tenants.get(&id.tenant) {
-                let own = view.snapshot.customer_calendar(self.overlay.view(&self.state).subject(&id));
+                let own = view.snapshot.customer_calendar(self.overlay.view(&self.state).load(&id).subject());
                 let frame = own.as_ref().map_or_else(|| self.caches.of(view, now).2, |own| own.frame(now));
                 let calendar = own.as_ref().unwrap_or(view.snapshot.calendar());
                 past.records.iter_mut().for_each(|record| record.move_to(calendar, &frame));
@@ -132,7 +132,8 @@ impl ShardLeader {
         let Some((tenant, customer)) = command.op.customer().filter(|_| !assumed.is_empty()) else { return false };
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
         let reader = self.overlay.view(&self.state);
-        let subject = reader.subject(&id);
+        let loaded = reader.load(&id);
+        let subject = loaded.subject();
         let escrow = reader.escrow(view.number);
 
         let own = view.snapshot.customer_calendar(subject);
@@ -153,7 +154,8 @@ impl ShardLeader {
         // A decision that the profile knows came after the erasure.
         let is_known = |((decision, _), _)| {
             let reader = self.overlay.view(&self.state);
-            let history = reader.profile(id).and_then(|profile| profile.interactions.as_ref());
+            let profile = reader.profile(id);
+            let history = profile.as_ref().and_then(|profile| profile.interactions.as_ref());
             history.is_some_and(|history| history.offers.has_decision(decision))
         };
         self.was_erased_after(id, digest, at, trust) && !decided.is_some_and(is_known)
@@ -176,7 +178,8 @@ impl ShardLeader {
         let (_, _, frame) = self.caches.of(view, now);
         let reader = self.overlay.view(&self.state);
         let id = ProfileId { tenant: event.tenant().clone(), customer: event.customer().clone() };
-        let subject = reader.subject(&id);
+        let loaded = reader.load(&id);
+        let subject = loaded.subject();
         let at = view.snapshot.customer_instant(subject, now).unwrap_or(Moment { now, frame });
         let idempotency = idempotency(key, now.plus_ms(view.catalog.quotas().outcome_key_ms()));
 

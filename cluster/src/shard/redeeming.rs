@@ -32,7 +32,8 @@ impl ShardLeader {
         let id = ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() };
         let reader = self.overlay.view(&self.state);
         let secret = self.state.share().key;
-        let subject = reader.subject(&id);
+        let loaded = reader.load(&id);
+        let subject = loaded.subject();
         let read = self.overlay.touched_profile(&id);
         if let Some(Err(refusal)) = subject.profile.map(|profile| profile.check_active(now)) {
             return after_commit(read, Err(refused(&refusal)));

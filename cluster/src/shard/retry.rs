@@ -60,7 +60,8 @@ impl Planner<'_> {
         let Planner { request, params, view, .. } = *self;
         let reader = self.overlay.view(self.state);
         let mut request = request.clone();
-        let subject = reader.subject(&params.id);
+        let loaded = reader.load(&params.id);
+        let subject = loaded.subject();
         if let Some((profile, page)) = subject.profile.zip(params.call.page) {
             request.exclude_offers.extend(profile.offers_beside(id, page));
         }

@@ -225,7 +225,7 @@ async fn writes_of_one_call_stay_in_order_when_an_entry_is_refused() {
     assert_eq!(write.answer(), ShardAnswer::Applied(40));
     let state = bench.leader.state();
     let (_, profile) = state.profiles_of(&tenant()).next().unwrap();
-    assert!(profile.attributes.iter().any(|(_, value)| *value == Value::Number(39.0)), "the last one wins");
+    assert!(profile.attributes.unpacked().any(|(_, value)| value == Value::Number(39.0)), "the last one wins");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! The context of a decision: its inputs and the buffers that it reuses.
 
+use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -12,6 +13,7 @@ use crate::keys::{
 use crate::learn::Learned;
 use crate::primitives::counting::Window;
 use crate::profile::command::Counted;
+use crate::profile::packed::impressions::Kind;
 use crate::profile::records::{LoggedFeatures, LoggedSelection};
 use crate::profile::state::view::{EscrowView, Instant};
 use crate::profile::state::{Exposure, Profile};
@@ -229,6 +231,24 @@ pub(crate) struct DecisionContext<'a> {
     pub(crate) steps: u32,
     /// The values of the offer-independent metrics that the catalog reads.
     pub(crate) measured: &'a [(Slot, Value)],
+    pub(crate) unpacked: &'a Unpacked,
+}
+
+/// Keeps the attributes and columns that a decision has unpacked, so that its facts can borrow them.
+#[derive(Debug, Default)]
+pub(crate) struct Unpacked {
+    values: OnceCell<Vec<(usize, Value)>>,
+    more: OnceCell<Box<Unpacked>>,
+}
+
+impl Unpacked {
+    /// Keeps further values, each with its fact slot.
+    pub(crate) fn keep(&self, values: Vec<(usize, Value)>) -> &[(usize, Value)] {
+        match self.values.get() {
+            None => self.values.get_or_init(|| values),
+            Some(_) => self.more.get_or_init(Box::default).keep(values),
+        }
+    }
 }
 
 /// A summary of a profile's impressions, built for one decision.
@@ -236,24 +256,25 @@ pub(crate) struct DecisionContext<'a> {
 pub(crate) struct History {
     /// The distinct offers in the history, sorted by key.
     pub(crate) seen: SmallVec<[Seen; HISTORY]>,
-    /// The impressions that the profile still stores, sorted by offer, and then oldest first.
-    by_offer: SmallVec<[Exposure; HISTORY]>,
+    /// The number of impressions that the profile still stores.
+    total: u64,
+    /// The start of the longest window in which a rule has counted one offer, and its impressions, sorted by offer.
+    by_offer: RefCell<Option<(Timestamp, Vec<Exposure>)>>,
     /// True if the counts are exact: no impression has left the history, and no strict contact policy has reserved an
     /// impression.
     complete: bool,
 }
 
 impl History {
-    /// Returns the impressions of one offer, oldest first. O(log impressions).
-    pub(crate) fn of(&self, offer: OfferKey) -> &[Exposure] {
-        let rest = &self.by_offer[self.by_offer.partition_point(|seen| seen.offer < offer)..];
-        &rest[..rest.partition_point(|seen| seen.offer == offer)]
+    /// Returns the summary of one offer. O(log offers).
+    fn of(&self, offer: OfferKey) -> Option<&Seen> {
+        Some(&self.seen[self.seen.binary_search_by_key(&offer, |seen| seen.offer).ok()?])
     }
 
     /// Returns false if the customer's past impressions, plus `choices` offers chosen for the current answer, are
     /// certainly fewer than `least`. This quick test lets a decision skip a contact policy whose limit is out of reach.
     pub(crate) fn may_hold(&self, least: u64, choices: u64) -> bool {
-        !self.complete || self.by_offer.len() as u64 + choices >= least
+        !self.complete || self.total + choices >= least
     }
 
     /// Returns false if the customer has certainly had fewer than `least` impressions of the offer `seen`.
@@ -301,13 +322,10 @@ impl DecisionContext<'_> {
     /// Returns false if `limit` is out of reach even with the whole history plus `choices` offers of this response.
     /// This quick test rules out most limits before any impressions are counted by time window.
     pub(crate) fn could_reach(&self, limit: &Limit, counted: Counted, choices: u64) -> bool {
-        let History { seen, by_offer, complete } = &self.history;
+        let History { total, complete, .. } = &self.history;
         let upper_bound = match counted {
-            Counted::Offer(offer) => match seen.binary_search_by_key(&offer, |seen| seen.offer) {
-                Ok(index) => u64::from(seen[index].times),
-                Err(_) => 0,
-            },
-            _ => by_offer.len() as u64,
+            Counted::Offer(offer) => self.history.of(offer).map_or(0, |seen| seen.times.into()),
+            _ => *total,
         };
         !complete || upper_bound + choices >= limit.max_count
     }
@@ -316,8 +334,34 @@ impl DecisionContext<'_> {
     /// reserved.
     pub(crate) fn impressions(&self, counted: Counted, window: Window) -> u64 {
         let Some(profile) = self.profile else { return 0 };
-        let exposures = if let Counted::Offer(offer) = counted { self.history.of(offer) } else { &profile.exposures };
-        profile.impressions_among(exposures, counted, window, self.at.now)
+        let Counted::Offer(offer) = counted else { return profile.impressions(counted, window, self.at.now) };
+        self.listed_impressions(offer, None, window) + profile.unlisted(counted, window, self.at.now)
+    }
+
+    /// Returns the number of an offer's stored impressions in `window`, in one placement or in all.
+    /// The first call decodes the window, and further calls are O(log).
+    pub(crate) fn listed_impressions(&self, offer: OfferKey, placement: Option<PlacementKey>, window: Window) -> u64 {
+        let now = self.at.now;
+        let Some((profile, seen)) = self.profile.zip(self.history.of(offer)) else { return 0 };
+        let is_counted = |seen: &Exposure| seen.offer == offer && placement.is_none_or(|only| only == seen.placement());
+        let start = match window.start(now) {
+            None if placement.is_none() => return seen.times.into(),
+            None => return profile.exposures.count(window, now, is_counted),
+            Some(start) if seen.last.is_none_or(|last| last < start) => return 0,
+            Some(start) => start,
+        };
+
+        let mut decoded = self.history.by_offer.borrow_mut();
+        decoded.take_if(|(from, _)| start < *from);
+        let (_, by_offer) = decoded.get_or_insert_with(|| {
+            let mut recent = Vec::from_iter(profile.exposures.since(start));
+            recent.sort_unstable_by_key(|seen| seen.offer);
+            (start, recent)
+        });
+
+        let rest = &by_offer[by_offer.partition_point(|seen| seen.offer < offer)..];
+        let own = rest.iter().take_while(|seen| seen.offer == offer);
+        own.filter(|seen| is_counted(seen) && window.contains(seen.at(), now)).count() as u64
     }
 
     /// Returns the number of impressions in `window` of the offers that are currently in `sub_category`.
@@ -330,8 +374,7 @@ impl DecisionContext<'_> {
 
     /// Returns the time of an offer's last impression.
     pub(crate) fn last_shown(&self, offer: OfferKey) -> Option<Timestamp> {
-        let index = self.history.seen.binary_search_by_key(&offer, |seen| seen.offer).ok()?;
-        self.history.seen[index].last
+        self.history.of(offer)?.last
     }
 
     /// Returns an offer's category at its last impression, or else its current category.
@@ -383,19 +426,22 @@ pub(crate) struct Chosen {
     pub(crate) mandatory: bool,
 }
 
-/// Summarizes by offer a profile's impressions, and those that strict contact policies have reserved.
+/// Summarizes by offer a profile's impressions, and those that strict contact policies have reserved. O(kinds · log).
 pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> History {
     let Some(profile) = profile else { return History { complete: true, ..History::default() } };
-    let mut by_offer: SmallVec<[Exposure; HISTORY]> = SmallVec::from_slice(&profile.exposures);
-    by_offer.sort_by_key(|seen| seen.offer);
-
-    let summarize = |of_offer: &[Exposure]| {
-        let last = of_offer.last()?;
-        let times = of_offer.len() as u32;
-        Some(Seen { offer: last.offer, offer_index: None, last: Some(last.at()), category: last.category(), times })
-    };
-    let offers = by_offer.chunk_by(|one, next| one.offer == next.offer);
-    let mut seen: SmallVec<[Seen; HISTORY]> = offers.filter_map(summarize).collect();
+    let mut seen = SmallVec::<[Seen; HISTORY]>::new();
+    let mut total = 0;
+    for Kind { last, count } in profile.exposures.kinds() {
+        let times = count.get();
+        seen.push(Seen {
+            offer: last.offer,
+            offer_index: None,
+            last: Some(last.at()),
+            category: last.category(),
+            times,
+        });
+        total += u64::from(times);
+    }
 
     let mut complete = true;
     if let Some(interactions) = &profile.interactions {
@@ -409,8 +455,14 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
     }
 
     seen.sort_by_key(|seen| seen.offer);
-    seen.dedup_by_key(|seen| seen.offer);
+    seen.dedup_by(|next, kept| {
+        if next.offer == kept.offer {
+            let latest = if next.last >= kept.last { *next } else { *kept };
+            *kept = Seen { times: kept.times + next.times, ..latest };
+        }
+        next.offer == kept.offer
+    });
 
     seen.iter_mut().for_each(|seen| seen.offer_index = snapshot.offer_index(seen.offer));
-    History { seen, by_offer, complete }
+    History { seen, total, by_offer: RefCell::default(), complete }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::decide::contact::{self, Candidate};
-use crate::decide::context::{DecisionContext, History, SlotScope, measured};
+use crate::decide::context::{DecisionContext, History, SlotScope, Unpacked, measured};
 use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::rank::pacing::score_before;
 use crate::decide::request::Request;
@@ -161,6 +161,7 @@ pub fn take_of(
         history: History::default(),
         // Conditions of a flow may look at metrics. Nothing that takes units looks at how well offers are received.
         measured: &measured,
+        unpacked: &Unpacked::default(),
         learned: &NOTHING,
         seed: 0,
         steps: snapshot.shared.decision_steps,

@@ -6,7 +6,7 @@
 use smallvec::SmallVec;
 
 use crate::decide::compute::{compute, compute_without_profile};
-use crate::decide::context::{DecisionContext, Scratch, StrataRead, TauRead, measured, recent_history};
+use crate::decide::context::{DecisionContext, Scratch, StrataRead, TauRead, Unpacked, measured, recent_history};
 use crate::decide::degraded::is_degraded;
 use crate::decide::explain::Reasons;
 use crate::decide::filling::{Filled, Filling, Pick};
@@ -71,6 +71,7 @@ pub fn decide(
         steps: scratch.steps.unwrap_or(snapshot.shared.decision_steps),
         history: recent_history(snapshot, subject.profile),
         measured: &measured,
+        unpacked: &Unpacked::default(),
     };
 
     run_stages(&ctx, subject, binding, scratch)
@@ -267,18 +268,18 @@ fn explain(
 #[cold]
 fn before_answer(snapshot: &Snapshot, profile: &Profile, earlier: &[EarlierChoice]) -> Box<Profile> {
     let mut before = Box::new(profile.clone());
-    let mut exposures = profile.exposures.to_vec();
+
     for choice in earlier {
         let is_implied = snapshot.shared.channels.get(&choice.channel).is_some_and(|channel| channel.implicit);
-        let own = exposures.iter().rposition(|seen| seen.offer == choice.offer && seen.at() >= choice.at);
+        let own = before.exposures.since(choice.at).filter(|seen| seen.offer == choice.offer).last();
         if let Some(own) = own.filter(|_| is_implied) {
-            exposures.remove(own);
+            before.exposures.remove(own.at(), |seen| *seen == own);
         }
         if let Some(interactions) = &mut before.interactions {
             interactions.policy_holds.retain(|hold| hold.decision != choice.decision);
         }
     }
-    before.exposures = exposures.into_iter().collect();
+
     before
 }
 

@@ -26,7 +26,7 @@ use crate::value::Value;
 impl DecisionFacts {
     /// Describes `decision`, which must come from the same catalog, subject and request.
     pub fn new(catalog: &TenantCatalog, subject: Subject<'_>, request: &Request, decision: &Decision) -> Self {
-        let attribute = |name: &String| Some((Arc::from(name.as_str()), logged_value(name, subject, request)?.clone()));
+        let attribute = |name: &String| Some((Arc::from(name.as_str()), logged_value(name, subject, request)?));
         DecisionFacts {
             revision: decision.revision,
             flow: decision.flow.key.map(|key| (key, decision.flow.version)),
@@ -133,18 +133,14 @@ fn loggable(value: Value) -> Value {
 }
 
 /// Returns the value of one of the tenant's `loggedAttributes`, unless it is missing or too large to log.
-fn logged_value<'a>(name: &str, subject: Subject<'a>, request: &'a Request) -> Option<&'a Value> {
+fn logged_value(name: &str, subject: Subject<'_>, request: &Request) -> Option<Value> {
     let Name { namespace, path } = Name::from(name);
     let of_request =
-        |values: &'a [(Arc<str>, Value)]| values.iter().find(|(own, _)| **own == path).map(|(_, value)| value);
+        |values: &[(Arc<str>, Value)]| values.iter().find(|(own, _)| **own == path).map(|(_, value)| value.clone());
     let value = match namespace {
         Namespace::Attributes => of_request(&request.attributes),
         Namespace::Context => of_request(&request.context),
-        _ => {
-            let attributes = &subject.profile?.attributes;
-            let symbol = subject.symbols.find(&path)?;
-            attributes.binary_search_by_key(&symbol, |(own, _)| *own).ok().map(|index| &attributes[index].1)
-        }
+        _ => subject.profile?.attributes.get(subject.symbols.find(&path)?),
     };
     value.filter(|value| !value.is_null() && encoded_len(value) <= LOGGED_VALUE_BYTES_MAX)
 }

@@ -13,6 +13,7 @@ use crate::decide::context::{DecisionContext, LazyBitset, Scratch, SlotScope};
 use crate::decide::request::{Readable, Request};
 use crate::expr::{Meter, Spender};
 use crate::keys::{ChannelKey, PlacementKey, RuleKey, SchemaKey, Slot, Symbol};
+use crate::profile::packed::values::Values;
 use crate::profile::state::view::Subject;
 use crate::snapshot::flows::{Flow, Loading};
 use crate::snapshot::logic::facts::{Hidden, NULL, OfferFacts, RequestFacts};
@@ -292,17 +293,29 @@ pub(crate) fn gather_facts<'a>(
     }
 
     let readable = request.readable.as_deref();
-    let overlay = |facts: &mut [&'a Value], slots: &[u32], named: &'a [(Symbol, Value)]| match readable {
-        None => overlay(facts, slots, named),
-        Some(Readable { attributes, .. }) => {
-            let listed =
-                named.iter().filter(|(name, _)| attributes.iter().any(|one| **one == **subject.symbols.name(*name)));
-            overlay(facts, slots, listed);
+    // Unpacks the stored values that the catalog reads, and that are among `fields` unless that list is empty.
+    let overlay = |facts: &mut [&'a Value], slots: &[u32], values: &Values, fields: &[String]| {
+        let is_listed = |symbol: Symbol| {
+            let name = &**subject.symbols.name(symbol);
+            (fields.is_empty() || fields.iter().any(|field| **field == *name))
+                && readable.is_none_or(|readable| readable.attributes.iter().any(|listed| **listed == *name))
+        };
+        let is_limited = readable.is_some() || !fields.is_empty();
+
+        let mut read = Vec::with_capacity(values.len().min(facts.len()));
+        for (symbol, value) in values.iter() {
+            let slot = slots[symbol.0 as usize] as usize;
+            if slot < facts.len() && (!is_limited || is_listed(symbol)) {
+                read.push((slot, value.unpack()));
+            }
+        }
+        for (slot, value) in ctx.unpacked.keep(read) {
+            facts[*slot] = value;
         }
     };
 
     if let Some(profile) = subject.profile {
-        overlay(&mut facts, binding.slots(CUSTOMER), &profile.attributes);
+        overlay(&mut facts, binding.slots(CUSTOMER), &profile.attributes, &[]);
         let bound = profile.segments.iter().map(|symbol| binding.segments()[symbol.0 as usize]);
         match readable {
             None => segments.extend(bound.filter(|segment| *segment != UNREAD)),
@@ -318,17 +331,7 @@ pub(crate) fn gather_facts<'a>(
         match loading {
             Loading::Own { schema, namespace, fields } => {
                 let Some(row) = subject.profile.and_then(|profile| profile.row(*schema)) else { continue };
-                let slots = binding.slots(*namespace);
-                if fields.is_empty() {
-                    overlay(&mut facts, slots, row);
-                    continue;
-                }
-                for column in row.iter() {
-                    let name = subject.symbols.name(column.0);
-                    if fields.iter().any(|field| **field == **name) {
-                        overlay(&mut facts, slots, std::slice::from_ref(column));
-                    }
-                }
+                overlay(&mut facts, binding.slots(*namespace), row, fields);
             }
             Loading::Shared { source, name } => {
                 let Some(name) = facts[usize::from(name.0)].as_text() else { continue };
@@ -392,14 +395,6 @@ fn find_hidden(ctx: &DecisionContext<'_>, flow: &Flow, readable: &Readable, valu
 
     let listed_segments = readable.segments.iter().filter_map(|name| names.find_segment(name)).collect();
     Hidden { facts, listed_segments, incomparable: Value::map([("hidden", Value::Null)]) }
-}
-
-fn overlay<'a>(facts: &mut [&'a Value], slots: &[u32], named: impl IntoIterator<Item = &'a (Symbol, Value)>) {
-    for (symbol, value) in named {
-        if let Some(fact) = facts.get_mut(slots[symbol.0 as usize] as usize) {
-            *fact = value;
-        }
-    }
 }
 
 /// Finds the offers and creatives that fail the hard rules of the evaluation's flow.

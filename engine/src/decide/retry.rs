@@ -93,15 +93,14 @@ impl Situation<'_> {
         let mut before = profile.clone();
         let interactions = before.interactions.get_or_insert_default();
 
-        let mut exposures = profile.exposures.to_vec();
         let is_own = |outcome: &&OutcomeFact| outcome.proposition().is_some_and(|(decision, _)| decision == id);
         for shown in interactions.offers.outcomes().iter().filter(is_own).filter(|outcome| outcome.shows_offer()) {
             let offer = shown.shown.offer;
-            if let Some(own) = exposures.iter().position(|seen| seen.offer == offer && seen.at() >= decided_at) {
-                exposures.remove(own);
+            let own = before.exposures.since(decided_at).find(|seen| seen.offer == offer);
+            if let Some(own) = own {
+                before.exposures.remove(own.at(), |seen| *seen == own);
             }
         }
-        before.exposures = exposures.into_iter().collect();
 
         (interactions.cap_uses, interactions.reservations) = Default::default();
         interactions.policy_holds.retain(|hold| hold.decision != id);

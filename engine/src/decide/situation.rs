@@ -1,6 +1,6 @@
 //! The inputs of a decision, for questions about single offers.
 
-use crate::decide::context::{DecisionContext, measured, recent_history};
+use crate::decide::context::{DecisionContext, Unpacked, measured, recent_history};
 use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::request::Request;
 use crate::decide::slots;
@@ -54,6 +54,7 @@ impl Situation<'_> {
             steps: steps.unwrap_or(shared.decision_steps),
             history: recent_history(snapshot, profile),
             measured: &measured,
+            unpacked: &Unpacked::default(),
         };
 
         let flow = slots::choose_flow(shared, request).unwrap_or(&shared.flows[shared.base_flow]);

@@ -149,7 +149,7 @@ pub(crate) fn backfill(ctx: &DecisionContext<'_>, cap: &CapPlan, window: Window)
     let CapPlan { offer, placement, return_on_refund, is_backfilled: is_added, .. } = *cap;
     let backfill = Backfill { cap: cap.cap, offer, placement, count_on, return_on_refund, follows_zone, is_added };
     let reserved = if is_added { backfill.reservations(profile, ctx.at.now) } else { 0 };
-    backfill.uses_among(ctx.history.of(offer), profile, window, ctx.at.now) + reserved
+    backfill.uses_with(|| ctx.listed_impressions(offer, placement, window), profile, window, ctx.at.now) + reserved
 }
 
 /// Returns the units of a profile cap that are used or reserved.

@@ -15,8 +15,8 @@ use crate::decide::request::{Explain, Request};
 use crate::keys::{CapKey, FlowKey, OfferKey, Revision, SchemaKey, Symbol};
 use crate::learn::{Learned, Tallies};
 use crate::profile::command::decision::{Decision, EmptyReason, Proposition, PropositionKind};
+use crate::profile::state::Profile;
 use crate::profile::state::view::{EscrowView, Free, Instant, Subject};
-use crate::profile::state::{Named, Profile};
 use crate::profile::store::symbols::Symbols;
 use crate::snapshot::{Binding, Snapshot};
 use crate::time::{CalendarFrame, Timestamp};
@@ -353,21 +353,11 @@ impl Trace {
 
 /// Renumbers the profile's symbols from 0, keeping their order, and returns their names.
 fn rename(profile: &mut Profile, symbols: &Symbols) -> Vec<Arc<str>> {
-    let columns = profile.rows.iter().flat_map(|(_, row)| row.iter());
-    let named = profile.attributes.iter().chain(columns).map(|(symbol, _)| *symbol);
-    let mut used: Vec<Symbol> = named.chain(profile.segments.iter().copied()).collect();
+    let mut used: Vec<Symbol> = profile.symbols().collect();
     used.sort_unstable();
     used.dedup();
 
-    let renamed = |symbol: &mut Symbol| {
-        let place = used.binary_search(symbol).expect("every symbol of the profile is in the list");
-        *symbol = Symbol(place as u32);
-    };
-    let all = |named: &mut Named| named.iter_mut().for_each(|(symbol, _)| renamed(symbol));
-    all(&mut profile.attributes);
-    profile.rows.iter_mut().for_each(|(_, row)| all(row));
-    profile.segments.iter_mut().for_each(renamed);
-
+    profile.rename(|symbol| Symbol(used.partition_point(|known| *known < symbol) as u32));
     used.iter().map(|symbol| Arc::clone(symbols.name(*symbol))).collect()
 }
 
@@ -438,7 +428,7 @@ mod tests {
             symbols.intern(name);
         }
         let profile = Profile {
-            attributes: Box::new([(Symbol(1), Value::Number(41.0))]),
+            attributes: [(Symbol(1), Value::Number(41.0))].into_iter().collect(),
             segments: Box::new([Symbol(3)]),
             ..Profile::default()
         };

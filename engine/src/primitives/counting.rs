@@ -76,6 +76,15 @@ impl Window {
         &items[items.partition_point(|item| at(item) < now && !self.contains(at(item), now))..]
     }
 
+    /// Returns the earliest time that is inside the window at time `now`; `None` for a lifetime.
+    pub(crate) fn start(self, now: Timestamp) -> Option<Timestamp> {
+        match self {
+            Window::Lifetime => None,
+            Window::Calendar(span) => Some(span.from),
+            Window::Rolling { ms } => Some(now.plus_ms(1_i64.saturating_sub(ms))),
+        }
+    }
+
     /// Returns the window's length in milliseconds; `None` for a lifetime.
     pub(crate) fn length_ms(self) -> Option<i64> {
         match self {

@@ -14,6 +14,7 @@ mod tests;
 pub mod apply;
 pub mod command;
 pub mod ledger;
+pub mod packed;
 pub mod records;
 pub mod slots;
 pub mod state;

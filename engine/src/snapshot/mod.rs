@@ -207,8 +207,7 @@ impl Snapshot {
     pub fn customer_calendar(&self, subject: Subject<'_>) -> Option<Calendar> {
         let symbol = subject.symbols.find(self.shared.zone_attribute.as_ref()?)?;
         let profile = subject.profile?;
-        let values = profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row));
-        values.filter(|(name, _)| *name == symbol).find_map(|(_, zone)| self.calendar().in_zone(zone.as_text()?))
+        profile.all_values().find_map(|values| self.calendar().in_zone(values.get(symbol)?.as_text()?))
     }
 
     /// Returns an offer as authored. O(1).

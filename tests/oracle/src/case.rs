@@ -60,9 +60,8 @@ fn visible_part(profile: &Profile, symbols: &Symbols, request: &Request) -> Prof
     let Some(readable) = &request.readable else { return visible };
     for named in std::iter::once(&mut visible.attributes).chain(visible.rows.iter_mut().map(|(_, row)| row)) {
         *named = named
-            .iter()
+            .unpacked()
             .filter(|(name, _)| readable.attributes.contains(&symbols.name(*name).to_string()))
-            .cloned()
             .collect();
     }
     let is_listed = |name: &str| readable.segments.iter().any(|listed| fold_case(listed) == fold_case(name));
@@ -98,7 +97,7 @@ impl<'a> Case<'a> {
         let mut segments: BTreeSet<String> =
             visible.segments.iter().map(|symbol| fold_case(symbols.name(*symbol)).into_owned()).collect();
         segments.extend(request.segments.iter().map(|segment| fold_case(segment).into_owned()));
-        let values = profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row));
+        let values = profile.attributes.unpacked().chain(profile.rows.iter().flat_map(|(_, row)| row.unpacked()));
         let mut zones =
             values.filter(|(name, _)| Some(symbols.name(*name).to_string()) == catalog.settings().zone_attribute());
         let own = zones.find_map(|(_, zone)| Calendar::new(zone.as_text()?, catalog.settings().week_start).ok());
@@ -356,16 +355,16 @@ fn facts(
             facts.insert(format!("{prefix}.{name}"), value.clone());
         }
     }
-    for (symbol, value) in &profile.attributes {
-        facts.insert(format!("customer.{}", symbols.name(*symbol)), value.clone());
+    for (symbol, value) in profile.attributes.unpacked() {
+        facts.insert(format!("customer.{}", symbols.name(symbol)), value);
     }
     for source in &flow.sources {
         let schema = catalog.schemas().by_id(&source.schema_id.0);
         let Some(schema) = schema.filter(|schema| schema.body.status == Status::Active) else { continue };
         let columns: Vec<(String, Value)> = match schema.body.entity_type {
             SchemaEntity::Customer => {
-                let row = profile.row(schema.key).into_iter().flatten();
-                row.map(|(symbol, value)| (symbols.name(*symbol).to_string(), value.clone())).collect()
+                let row = profile.row(schema.key).into_iter().flat_map(|row| row.unpacked());
+                row.map(|(symbol, value)| (symbols.name(symbol).to_string(), value)).collect()
             }
             SchemaEntity::Reference => {
                 let Some(Value::Text(name)) = facts.get(&source.key_name().to_string()) else { continue };

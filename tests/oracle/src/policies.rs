@@ -232,5 +232,5 @@ impl Case<'_> {
 
 /// Returns the category that an offer had when it was last shown.
 fn last_category(profile: &Profile, offer: OfferKey) -> Option<CategoryKey> {
-    profile.exposures.iter().rfind(|seen| seen.offer == offer)?.category()
+    profile.exposures.iter().filter(|seen| seen.offer == offer).last()?.category()
 }

@@ -401,7 +401,8 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         let reads = chunk.iter().map(|customer| handle.find_profile(tenant, customer, ctx.deadline));
         for mut one in try_join_all(reads).await? {
             if let Some(profile) = one.profile.as_mut().filter(|_| !has_history) {
-                (profile.exposures, profile.interactions) = (Vec::new(), None);
+                profile.exposures = Default::default();
+                profile.interactions = None;
             }
             let listed = ListedProfile::of(&one, export.as_ref(), ctx.now());
             bytes += serde_json::to_vec(&listed).map_or(0, |json| json.len());

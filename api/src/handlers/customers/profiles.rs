@@ -396,10 +396,7 @@ fn describe(ctx: &RequestContext, Found { customer, profile, view }: Found) -> R
         segments: &profile.segments,
         rows: rows(catalog, profile),
         opt_outs: opt_outs.iter().map(|opt_out| describe_opt_out(*opt_out, catalog)).collect(),
-        exposures: Exposures {
-            count: profile.exposures.len(),
-            last_at: profile.exposures.last().map(|seen| iso(seen.at())),
-        },
+        exposures: Exposures { count: profile.exposures.len(), last_at: profile.exposures.last_at().map(iso) },
         metrics: Metrics {
             catalog,
             counted: profile.interactions.as_ref().map(|interactions| &interactions.metrics),

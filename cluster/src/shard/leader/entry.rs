@@ -96,6 +96,11 @@ impl ShardLeader {
         let caller = Caller { trust: pending.request.trust(), ..Caller::default() };
         let mut command = ShardCommand { now: self.log_time(), leader, revision, op, caller };
 
+        // `begin` has opened the profile of any other call.
+        if let Some((tenant, customer)) = command.op.customer().filter(|_| pending.request.customer().is_none()) {
+            self.state.open(tenant, customer);
+        }
+
         let started = Instant::now();
         let ran = self.apply_speculatively(&mut command, leader);
         let command = Arc::new(command);

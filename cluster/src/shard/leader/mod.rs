@@ -250,6 +250,10 @@ impl ShardLeader {
             return self.answer(pending, Err(Error::WrongShard { epoch: self.state.share().epoch }));
         }
 
+        if let Some((tenant, customer)) = pending.request.customer() {
+            self.state.open(tenant, customer);
+        }
+
         let stage = std::mem::take(&mut pending.stage);
         let step = match &mut pending.request {
             ShardRequest::Decide(decide) if decide.call.dry_run => self.copy_inputs(&decide.request, seed),

@@ -3,7 +3,7 @@
 use bincode::{Decode, Encode};
 
 use crate::catalog::{Actor, Catalog, Command, EntityKind, Op, Refusal, TenantCatalog, Touched, names_read};
-use crate::decide::context::{DecisionContext, History, measured};
+use crate::decide::context::{DecisionContext, History, Unpacked, measured};
 use crate::decide::request::Request;
 use crate::decide::retry::PrepaidEscrow;
 use crate::decide::{qualify, slots};
@@ -152,7 +152,7 @@ impl Audience {
             if !is_wanted() {
                 return None;
             }
-            let subject = Subject { profile: Some(profile), symbols };
+            let subject = Subject { profile: Some(&profile), symbols };
             let ctx = DecisionContext {
                 snapshot,
                 shared,
@@ -166,6 +166,7 @@ impl Audience {
                 steps: shared.decision_steps,
                 history: History::default(),
                 measured: &measured(snapshot, subject.profile, request, at),
+                unpacked: &Unpacked::default(),
             };
             rows.clear();
             let (_, facts) = qualify::lead(&ctx, flow, subject, &binding, &mut rows);

@@ -216,7 +216,7 @@ impl Scorer<'_, '_, '_> {
         {
             let (half_life, strength) = block.fatigue[position as usize];
             let offer = block.keys[position as usize];
-            let value = profile.fatigue_among(ctx.history.of(offer), offer, half_life, ctx.at.now);
+            let value = profile.fatigue(offer, half_life, ctx.at.now);
             modifiers.fatigue = score::fatigue_factor(strength, value);
         }
 

@@ -361,7 +361,7 @@ impl Profile {
         let unnamed = facts.outcomes_of(offer).filter(|known| !known.is_named);
         let implied = unnamed.filter(is_guess).filter_map(OutcomeFact::booked);
         let guessed = implied.filter(|booked| booked.is_in_profile && booked.at <= at).count();
-        !is_proposed && self.exposures.iter().filter(|seen| is_earlier(seen)).count() <= guessed
+        !is_proposed && self.exposures.of_offer(offer).filter(is_earlier).nth(guessed).is_none()
     }
 
     /// Returns true if a server makes the claim, and an imported impression of its offer came by time `at`.
@@ -371,7 +371,7 @@ impl Profile {
     }
 
     pub(super) fn has_imported_impression(&self, offer: OfferKey, at: Timestamp) -> bool {
-        self.exposures.iter().any(|seen| seen.offer == offer && seen.is_imported() && seen.at() <= at)
+        self.exposures.of_offer(offer).any(|seen| seen.is_imported() && seen.at() <= at)
     }
 
     /// Returns true if live facts show a contact with the offer before the `outcome`. A page's own view proves nothing, so its
@@ -385,9 +385,11 @@ impl Profile {
         let of_orders = facts.outcomes_of(offer).filter(|known| known.order.is_some());
         let guessed: BTreeSet<Timestamp> = of_orders.filter_map(|known| Some(known.booked()?.at)).collect();
         let is_earlier = |seen: &Exposure| seen.offer == offer && seen.at() <= at;
-        let has_met =
-            self.exposures.iter().any(|seen| is_earlier(seen) && !seen.is_imported() && !guessed.contains(&seen.at()))
-                || facts.outcomes().iter().any(|known| known.order.is_none() && is_earlier(&known.shown));
+        let has_met = self
+            .exposures
+            .of_offer(offer)
+            .any(|seen| is_earlier(&seen) && !seen.is_imported() && !guessed.contains(&seen.at()))
+            || facts.outcomes().iter().any(|known| known.order.is_none() && is_earlier(&known.shown));
 
         trust == Trust::Key && has_met
             || self.was_withheld(offer, false, at)

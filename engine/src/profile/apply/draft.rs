@@ -1,5 +1,6 @@
 //! The working copy of a command: changes are collected here, and stored together once the command cannot be refused.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -106,7 +107,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
 
     /// Returns a copy of a profile without its expired data, or an empty profile for an unknown customer.
     pub(crate) fn open_profile(&mut self, id: &ProfileId) -> Profile {
-        let mut profile = self.reader.profile(id).cloned().unwrap_or_default();
+        let mut profile = self.reader.profile(id).map(Cow::into_owned).unwrap_or_default();
         profile.lapse(self);
         profile
     }

@@ -86,7 +86,8 @@ impl<L: StateReader> Draft<'_, L> {
     /// customer's own, or one of its aliases, is erased only for the time in which it stood for this person.
     pub(crate) fn log_erasure(&mut self, id: &ProfileId) {
         let reader = self.reader();
-        let profile = reader.profile(id);
+        let stored = reader.profile(id);
+        let profile = stored.as_deref();
         let through = self.now();
         let since = |customer: &CustomerId, after| {
             let hash = reader.share().key.digest(&id.tenant, &customer.0);

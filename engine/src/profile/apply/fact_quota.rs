@@ -110,6 +110,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(());
         };
         let stored = self.reader().profile(id);
+        let stored = stored.as_deref();
         let grows = |size: fn(&Profile) -> usize| size(profile) > stored.map_or(0, size);
 
         let needs_room = grows(Profile::fact_weight) || matches!(op, ShardOp::Hold(_));

@@ -470,7 +470,11 @@ impl Profile {
 
     /// Returns false if an imported impression replaces the one that an outcome with this link implies.
     fn counts_implied(&self, offer: OfferKey, link: Option<PropositionId>) -> bool {
-        link.is_some() || !self.exposures.iter().any(|seen| seen.offer == offer && seen.is_imported())
+        link.is_some() || !self.has_imported(offer)
+    }
+
+    fn has_imported(&self, offer: OfferKey) -> bool {
+        self.exposures.kinds().any(|kind| kind.last.offer == offer && kind.last.is_imported())
     }
 
     /// Returns true if a holdout had withheld the offer of an outcome that a merge may review.
@@ -567,7 +571,7 @@ impl Profile {
             outcome.shown.offer == offer && outcome.booked().is_some_and(|booked| !booked.is_in_profile)
         };
         let Some(index) = self.offer_facts().outcomes().iter().position(is_replaced) else { return };
-        if self.exposures.iter().any(|seen| seen.offer == offer && seen.is_imported()) {
+        if self.has_imported(offer) {
             return;
         }
 
@@ -577,7 +581,7 @@ impl Profile {
             return;
         };
         booked.is_in_profile = true;
-        self.insert_exposure(outcome.shown.moved_to(booked.at));
+        self.expose(outcome.shown.moved_to(booked.at));
 
         let history = self.interactions.get_or_insert_default();
         for feed in feeds.iter().filter(|feed| feed.window.contains(booked.at, now)) {

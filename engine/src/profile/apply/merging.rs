@@ -19,6 +19,7 @@ use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
 use crate::profile::ledger::facts::{Order, OrderFacts, UnitState};
 use crate::profile::ledger::offer_facts::OutcomeFact;
+use crate::profile::packed::values::Values;
 use crate::profile::records::RecordBody;
 use crate::profile::state::merges::{
     Arrival, Arriving, Away, Leaving, LoggedId, MergeId, Merges, MovedOrder, SealedUnits, unlink,
@@ -31,7 +32,6 @@ use crate::profile::store::symbols::Symbols;
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::profile::tallies::experiments::{Experiments, Heard};
 use crate::time::Timestamp;
-use crate::value::Value;
 
 /// The reason why two profiles cannot be merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
@@ -149,8 +149,7 @@ impl Profile {
 impl ProfileTransfer {
     fn of(profile: &Profile, symbols: &Symbols) -> Self {
         let name = |symbol: &Symbol| symbols.name(*symbol).to_string();
-        let named =
-            |values: &[(Symbol, Value)]| values.iter().map(|(symbol, value)| (name(symbol), value.clone())).collect();
+        let named = |values: &Values| values.unpacked().map(|(symbol, value)| (name(&symbol), value)).collect();
         let mut interactions = profile.interactions.clone();
         if let Some(interactions) = &mut interactions {
             interactions.merges = Merges::default();
@@ -197,7 +196,7 @@ impl ShardState {
     /// Returns the contents of the source profile of `merge`; `None` unless the profile is sealed for that merge.
     pub fn transfer(&self, id: &ProfileId, merge: MergeId) -> Option<ProfileTransfer> {
         let profile = self.profile(id).filter(|profile| is_sealed(profile, merge))?;
-        let transfer = ProfileTransfer::of(profile, self.subject(id).symbols);
+        let transfer = ProfileTransfer::of(&profile, self.names_of(&id.tenant));
         let is_lender = |account| transfer.units.loans.iter().any(|loan| loan.account == account);
 
         let mut accounts = Vec::new();
@@ -219,17 +218,19 @@ impl ShardState {
     }
 
     /// Returns the reservations of global caps that a sealed profile held.
-    pub fn sealed(&self, tenant: &TenantId, customer: &CustomerId) -> &[Reservation] {
+    pub fn sealed(&self, tenant: &TenantId, customer: &CustomerId) -> Vec<Reservation> {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-        let units = self.profile(&id).and_then(Profile::merges).and_then(Merges::sealed);
-        units.map_or(&[], |units| &units.held)
+        let profile = self.profile(&id);
+        let units = profile.as_deref().and_then(Profile::merges).and_then(Merges::sealed);
+        units.map(|units| units.held.clone()).unwrap_or_default()
     }
 
     /// Returns the unfinished merges, sorted by profile. O(unfinished merges).
     pub fn open_merges(&self) -> Vec<OpenMerge> {
         let mut open = Vec::new();
         for id in self.merging() {
-            let Some(merges) = self.profile(&id).and_then(Profile::merges) else { continue };
+            let profile = self.profile(&id);
+            let Some(merges) = profile.as_deref().and_then(Profile::merges) else { continue };
             if let Some(Away { merge, into, at, leaving: Leaving::Sealed(_), .. }) = merges.away() {
                 let merge = *merge;
                 let other = into.clone();
@@ -374,7 +375,7 @@ impl<L: StateReader> Draft<'_, L> {
         let mut other = transfer.unpack(profile, &mut names)?;
         other.lapse(self);
         profile.inherit_buckets(&other, &from);
-        let stored: Vec<&str> = profile.attributes.iter().map(|(symbol, _)| names.name(*symbol)).collect();
+        let stored: Vec<&str> = profile.attributes.symbols().map(|symbol| names.name(symbol)).collect();
         profile.inherit_write_times(&other, &stored);
         let orders = other.interactions.as_ref().map(|history| history.orders.clone()).unwrap_or_default();
         let receipts = other.interactions.as_ref().map(|history| history.receipts.clone()).unwrap_or_default();

@@ -43,8 +43,9 @@ use crate::profile::ledger::contribution::OrderError;
 use crate::profile::records::LogRecord;
 use crate::profile::slots::Slot;
 use crate::profile::state::codes::PersonalCode;
-use crate::profile::state::combining::fill;
-use crate::profile::state::{Named, Profile};
+
+use crate::profile::packed::values::Values;
+use crate::profile::state::Profile;
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::shard::ShardState;
 use crate::profile::store::symbols::Symbols;
@@ -223,6 +224,10 @@ pub fn apply_logged(
     command: &ShardCommand,
     records: &mut Vec<LogRecord>,
 ) -> Outcome {
+    if let Some((tenant, customer)) = command.op.customer() {
+        state.open(tenant, customer);
+    }
+
     match prepare(&*state, position, command) {
         Ok((draft, outcome)) => {
             draft.finish().commit(state, records);
@@ -284,7 +289,7 @@ fn run<L: StateReader>(
                     || profile.check_active(draft.now()).is_err()
                     || arrivals.any(|arrival| !unlinked.contains(&arrival.merge))
             };
-            if draft.reader().profile(&id).is_some_and(is_linked) {
+            if draft.reader().profile(&id).as_deref().is_some_and(is_linked) {
                 return Err(Refusal::Moving);
             }
             draft.log_erasure(&id);
@@ -377,7 +382,8 @@ fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) {
 
     let due = draft.reader().due(through);
     for id in due.profiles {
-        if draft.reader().profile(&id).and_then(Profile::expiry).is_some_and(|expiry| expiry <= draft.now()) {
+        if draft.reader().profile(&id).as_deref().and_then(Profile::expiry).is_some_and(|expiry| expiry <= draft.now())
+        {
             draft.drop_visitor(id, true);
         } else {
             let profile = draft.open_profile(&id);
@@ -436,7 +442,7 @@ fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<(),
     let id = ProfileId { tenant: put.tenant.clone(), customer: put.customer.clone() };
     let mut profile = draft.open_active(&id)?;
     match profile.rows.binary_search_by_key(&put.schema, |(schema, _)| *schema) {
-        Ok(index) if put.merge => profile.rows[index].1 = fill(&columns, std::mem::take(&mut profile.rows[index].1)),
+        Ok(index) if put.merge => profile.rows[index].1 = columns.or(&profile.rows[index].1),
         Ok(index) => profile.rows[index].1 = columns,
         Err(_) if profile.rows.len() >= ROWS_PER_PROFILE => return Err(Refusal::ProfileTooLarge),
         Err(index) => profile.rows.insert(index, (put.schema, columns)),
@@ -508,12 +514,8 @@ impl<'a> Names<'a> {
     }
 
     /// Returns the values sorted by symbol. If a name occurs twice, its last value wins.
-    pub(crate) fn sort(&mut self, named: &[(String, Value)]) -> Result<Named, Refusal> {
-        let mut sorted = BTreeMap::new();
-        for (name, value) in named {
-            sorted.insert(self.symbol(name)?, value.clone());
-        }
-        Ok(sorted.into_iter().collect())
+    pub(crate) fn sort(&mut self, named: &[(String, Value)]) -> Result<Values, Refusal> {
+        named.iter().map(|(name, value)| Ok((self.symbol(name)?, value.clone()))).collect()
     }
 
     /// Refuses a profile whose attributes or segments exceed [`ATTRIBUTE_BYTES`].
@@ -536,7 +538,7 @@ impl<'a> Names<'a> {
         };
         let Profile { attributes, segments, .. } = profile;
         let of_attributes: usize =
-            attributes.iter().map(|(symbol, value)| name_bytes(*symbol) + encoded_len(value)).sum();
+            attributes.iter().map(|(symbol, value)| name_bytes(symbol) + value.encoded_len()).sum();
         let of_segments: usize = segments.iter().copied().map(name_bytes).sum();
         [encoded_len(&attributes.len()) + of_attributes, encoded_len(&segments.len()) + of_segments]
     }

@@ -50,13 +50,14 @@ impl ShardState {
             // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
             let ids = std::iter::once(&*entry.customer).chain(entry.profile.aliases().map(|id| &*id.0));
             let has_left = matches!(entry.profile.away(), Some(Away { leaving: Leaving::Gone(..), .. }));
-            ids.flat_map(move |id| {
+            let of_ids = ids.flat_map(|id| {
                 entry.profile.own_opt_outs().iter().map(move |&opt_out| {
                     let customer = CustomerId::new(id);
                     let may_be_lifted = has_left && !customer.is_visitor();
                     StoredOptOut { customer, opt_out, may_be_lifted }
                 })
-            })
+            });
+            Vec::from_iter(of_ids)
         })
     }
 

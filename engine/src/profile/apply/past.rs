@@ -88,7 +88,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(false);
         }
         if record.is_deleted {
-            let is_removed = self.remove_record(profile, record.digest, stale)?;
+            let is_removed = self.remove_record(profile, record, stale)?;
             if is_removed {
                 profile.receipts_mut().note_removal();
             }
@@ -100,8 +100,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let mut has_removed = false;
-        if profile.receipts_mut().get(record.digest).is_some_and(|known| known.content != record.content) {
-            has_removed = self.remove_record(profile, record.digest, stale)?;
+        if profile.receipts_mut().get(record.digest, record.at).is_some_and(|known| known.content != record.content) {
+            has_removed = self.remove_record(profile, record, stale)?;
         }
         Ok(self.count_record(id, profile, record)? || has_removed)
     }
@@ -109,7 +109,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Counts a record wherever it is not counted yet, and updates its receipt. Returns true if the profile has changed.
     fn count_record(&mut self, id: &ProfileId, profile: &mut Profile, record: &PastRecord) -> Result<bool, Refusal> {
         let now = self.now();
-        let known = profile.receipts_mut().get(record.digest);
+        let known = profile.receipts_mut().get(record.digest, record.at);
         let mut receipt = known.clone().unwrap_or_else(|| record.receipt(now));
         let at = receipt.effects.as_ref().map_or(record.counts_at(now), |effects| effects.at);
 
@@ -130,7 +130,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         if known.map_or(is_new, |known| known != receipt) {
-            profile.receipts_mut().take(record.digest);
+            profile.receipts_mut().take(record.digest, record.at);
             profile.receipts_mut().insert(record.digest, &receipt);
         }
         Ok(is_new)
@@ -166,7 +166,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
             PastEntry::Impression(exposure, value) => {
                 history.note_impression_value(exposure.moved_to(at), value);
-                profile.insert_exposure(exposure.moved_to(at).imported());
+                profile.expose(exposure.moved_to(at).imported());
                 profile.replace_implied(exposure.offer, now);
                 self.confirm_mentions(id, profile, exposure.offer, at, false);
             }
@@ -182,10 +182,15 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Removes a record. Returns false if the profile does not have it.
-    fn remove_record(&mut self, profile: &mut Profile, digest: u64, stale: &mut Stale) -> Result<bool, Refusal> {
+    fn remove_record(
+        &mut self,
+        profile: &mut Profile,
+        record: &PastRecord,
+        stale: &mut Stale,
+    ) -> Result<bool, Refusal> {
         let mut is_known = false;
-        while let Some(receipt) = profile.receipts_mut().take(digest) {
-            if !self.undo(profile, digest, &receipt, stale) {
+        while let Some(receipt) = profile.receipts_mut().take(record.digest, record.at) {
+            if !self.undo(profile, record.digest, &receipt, stale) {
                 return Err(Refusal::ImportExpired);
             }
             is_known = true;
@@ -227,7 +232,7 @@ impl<L: StateReader> Draft<'_, L> {
         let mut stale = Stale::default();
         for (digest, receipt) in incoming.iter() {
             // Equal lines of two customers are different records, unless they have an identity.
-            let is_known = profile.receipts_mut().get(digest).is_some();
+            let is_known = profile.receipts_mut().get(digest, receipt.at()).is_some();
             let is_repeat = is_known && receipt.content.is_some();
             let scope = receipt.effects.as_ref().and_then(|effects| effects.scope);
             let is_order = receipt.effects.as_ref().is_some_and(|effects| matches!(effects.stored, Stored::Order(_)));
@@ -350,7 +355,7 @@ impl Receipts {
         let readings = self.readings();
         let position = record.position.as_ref();
         let at = record.counts_at(now);
-        if !readings.may_have_forgotten(export, position, at) || self.get(record.digest).is_some() {
+        if !readings.may_have_forgotten(export, position, at) || self.get(record.digest, record.at).is_some() {
             return Ok(false);
         }
 
@@ -365,7 +370,7 @@ impl Receipts {
             stale.progress = stale.progress.max(self.readings_mut().note(export, position));
         }
 
-        let known = self.get(record.digest).and_then(|receipt| receipt.effects?.export);
+        let known = self.get(record.digest, record.at).and_then(|receipt| receipt.effects?.export);
         if known.is_some_and(|known| export.precedes(known)) || self.readings().replace(export, record.counts_at(now)) {
             return false;
         }
@@ -449,7 +454,8 @@ impl InteractionHistory {
     /// Drops the receipts of one reading. Their counts stay. O(receipts).
     fn forget_receipts(&mut self, export: Export) {
         let is_meant = |effects: &mut Effects| effects.export.is_some_and(|own| own.is_same_reading(export));
-        if !self.receipts.iter().filter_map(|(_, receipt)| receipt.effects).any(|mut effects| is_meant(&mut effects)) {
+        if !self.receipts.indexed().filter_map(|(_, receipt)| receipt.effects).any(|mut effects| is_meant(&mut effects))
+        {
             return;
         }
 

@@ -9,8 +9,9 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal, Responded};
 use crate::profile::command::patch::{ProfilePatch, SetPatch};
 use crate::profile::command::trust::Trust;
+use crate::profile::packed::values::Values;
+use crate::profile::state::Profile;
 use crate::profile::state::write_times::WriteTime;
-use crate::profile::state::{Named, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::KeyKind;
 use crate::value::Value;
@@ -34,8 +35,9 @@ impl<L: StateReader> Draft<'_, L> {
         let mut values =
             patch.attributes.unpack().map_err(|error| Refusal::Malformed(format!("{error}; report this as a bug")))?;
         if let Some(at) = patch.as_of {
+            let stored = Vec::from_iter(profile.attributes.symbols());
             values.retain(|(name, _)| {
-                let has = |symbol| profile.attributes.binary_search_by_key(&symbol, |(known, _)| *known).is_ok();
+                let has = |symbol| stored.binary_search(&symbol).is_ok();
                 let is_stored = names.find(name).is_some_and(has);
                 profile.admit_write(WriteTime::new(name, at, self.trust != Trust::Key), is_stored)
             });
@@ -48,8 +50,12 @@ impl<L: StateReader> Draft<'_, L> {
             profile.note_creation(self.now());
         }
         let has_grown = !values.is_empty() || !patch.segments.add.is_empty();
-        let before = if patch.clear_attributes { Named::default() } else { std::mem::take(&mut profile.attributes) };
-        profile.attributes = merged(before, values, patch.clear_attributes, &mut names)?;
+        if patch.clear_attributes {
+            profile.attributes = Values::default();
+        }
+        if !values.is_empty() {
+            profile.attributes = merged(&profile.attributes, values, patch.clear_attributes, &mut names)?;
+        }
         if patch.segments != SetPatch::default() {
             profile.segments = patch.segments_of(&profile, &mut names)?;
         }
@@ -72,11 +78,14 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 /// Applies `values` to attributes as a JSON Merge Patch. If the values replace all attributes, objects keep their null members.
-fn merged(before: Named, values: Vec<(&str, Value)>, replaces: bool, names: &mut Names<'_>) -> Result<Named, Refusal> {
-    let mut all = before.into_vec();
-    if all.is_empty() {
-        all.reserve_exact(values.len());
-    }
+fn merged(
+    before: &Values,
+    values: Vec<(&str, Value)>,
+    replaces: bool,
+    names: &mut Names<'_>,
+) -> Result<Values, Refusal> {
+    let mut all = Vec::with_capacity(before.len() + values.len());
+    all.extend(before.unpacked());
     for (name, patch) in values {
         let symbol = if patch.is_null() { names.find(name) } else { Some(names.symbol(name)?) };
         let Some(symbol) = symbol else { continue };
@@ -88,7 +97,7 @@ fn merged(before: Named, values: Vec<(&str, Value)>, replaces: bool, names: &mut
             Err(index) => all.insert(index, (symbol, Value::Null.merge_patch(&patch))),
         }
     }
-    Ok(all.into())
+    Ok(Values::of_sorted(&all))
 }
 
 impl ProfilePatch {

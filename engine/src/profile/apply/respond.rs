@@ -444,7 +444,7 @@ impl Profile {
         let seen = view.dimensions().at(at);
         if seen.identity() != implied.identity() {
             self.retract_exposure(implied);
-            self.insert_exposure(seen);
+            self.expose(seen);
         }
 
         let history = self.interactions.get_or_insert_default();

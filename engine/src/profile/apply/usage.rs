@@ -205,7 +205,7 @@ impl Allowance<'_> {
         }
         after[SiteOutcomeKeys] = before[SiteOutcomeKeys];
         for (id, profile) in &writes.profiles {
-            after.replace(&id.customer.0, reader.profile(id), profile);
+            after.replace(&id.customer.0, reader.profile(id).as_deref(), profile);
             if !has_key {
                 check_half_of_profile(draft, id, profile, priority)?;
             }
@@ -220,7 +220,7 @@ impl Allowance<'_> {
         let order_bytes =
             |profile: &Profile| profile.interactions.as_ref().map_or(0, |history| history.orders.weight());
         let adds_order = |(id, new): &(ProfileId, Profile)| {
-            new.visitor.is_some() && order_bytes(new) > reader.profile(id).map_or(0, order_bytes)
+            new.visitor.is_some() && order_bytes(new) > reader.profile(id).as_deref().map_or(0, order_bytes)
         };
         if has_key && is_full(ProfileBytes) && writes.profiles.iter().any(adds_order) {
             return Err(Refusal::QuotaExceeded(ProfileBytes));
@@ -259,7 +259,7 @@ impl Allowance<'_> {
         while let Some(table) = [Visitors, VisitorBytes].into_iter().find(|table| left[*table] > room(*table)) {
             match idlest.next() {
                 Some((id, profile)) => {
-                    left.replace(&id.customer.0, Some(profile), &Profile::default());
+                    left.replace(&id.customer.0, Some(&profile), &Profile::default());
                     visitors.push(id.customer);
                 }
                 // The visitors who cannot be evicted may all have come without a key.
@@ -295,7 +295,8 @@ impl Allowance<'_> {
         trust: Trust,
         now: Timestamp,
     ) -> Result<(), Refusal> {
-        let profile = reader.profile(id);
+        let stored = reader.profile(id);
+        let profile = stored.as_deref();
         let is_full =
             |profile: &Profile| profile.fact_weight() > Write::Decision.limit(self.quotas.fact_bytes, trust, profile);
 
@@ -350,7 +351,8 @@ fn check_half_of_profile(
     new: &Profile,
     priority: Priority,
 ) -> Result<(), Refusal> {
-    let old = draft.reader().profile(id);
+    let stored = draft.reader().profile(id);
+    let old = stored.as_deref();
     let mut names = Names::of(draft.reader(), &id.tenant);
     for fresh in draft.writes.names.iter().flat_map(|(_, fresh)| fresh) {
         names.symbol(fresh)?;

@@ -163,7 +163,7 @@ impl<L: StateReader> Draft<'_, L> {
         // An erased customer must not return as a visitor, whose opt-outs expire.
         let is_customer = |stored: &Profile| !stored.is_suppression() || !id.customer.is_visitor();
         if profile.visitor.is_none()
-            && (!is_visit || profile.is_suppression() || reader.profile(id).is_some_and(is_customer))
+            && (!is_visit || profile.is_suppression() || reader.profile(id).as_deref().is_some_and(is_customer))
         {
             return;
         }
@@ -192,7 +192,7 @@ impl<L: StateReader> Draft<'_, L> {
         for customer in &evictions.visitors {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
             let is_written = self.writes.profiles.iter().any(|(written, _)| *written == id);
-            if !is_written && self.reader().profile(&id).and_then(Profile::expiry).is_some() {
+            if !is_written && self.reader().profile(&id).as_deref().and_then(Profile::expiry).is_some() {
                 self.drop_visitor(id, evictions.keeps_keys);
             }
         }

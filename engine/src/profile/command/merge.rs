@@ -8,9 +8,10 @@ use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, OptOut, SchemaKey, TenantId};
 use crate::profile::command::{Idempotency, ShardOp};
 use crate::profile::ledger::facts::Order;
+use crate::profile::packed::impressions::Impressions;
+use crate::profile::state::InteractionHistory;
 use crate::profile::state::merges::{Arrival, LoggedId, MergeId, SealedUnits};
 use crate::profile::state::suppression::ErasedOrder;
-use crate::profile::state::{Exposure, InteractionHistory};
 use crate::profile::store::key_table::KeyKind;
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -124,7 +125,7 @@ pub struct ProfileTransfer {
     /// The profile's rows by schema, with their columns by name.
     pub rows: Vec<(SchemaKey, Vec<(String, Value)>)>,
     /// Impressions, oldest first.
-    pub exposures: Box<[Exposure]>,
+    pub exposures: Impressions,
     /// The interaction history, without the records of merges.
     pub interactions: Option<Box<InteractionHistory>>,
     /// The units of global caps that the profile had when the merge began.

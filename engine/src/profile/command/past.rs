@@ -20,6 +20,7 @@ use crate::profile::command::{CountEvent, Counted};
 use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::{Claim, Order, OrderReport};
 use crate::profile::ledger::readings::{Export, ExportPosition};
+use crate::profile::ledger::receipts::plain_digest;
 use crate::profile::records::{Dimensions, Uncounted};
 use crate::profile::state::metrics::{Feed, Tally, Trigger};
 use crate::profile::state::view::Instant;
@@ -32,6 +33,8 @@ use crate::value::Members;
 pub struct PastRequest<'a> {
     /// The hash by which a repeated import of the record is recognized.
     pub digest: u64,
+    /// True if the line has nothing but a time of day and a place. The digest of such an impression follows from those.
+    pub is_plain: bool,
     /// A hash of the fields that a correction can change; `None` if the record has no identity besides them.
     pub content: Option<u32>,
     /// A hash of the customer id that the line names.
@@ -154,7 +157,8 @@ impl PastRecord {
     /// Plans the record. `now` has the tenant's calendar. O(caps of the offer + metrics).
     pub fn plan(catalog: &TenantCatalog, request: PastRequest<'_>, now: &Instant) -> Self {
         let PastRequest {
-            digest,
+            mut digest,
+            is_plain,
             content,
             scope,
             export,
@@ -192,6 +196,9 @@ impl PastRecord {
             let placement = placement.unwrap_or(PlacementKey::NONE);
             let shown = Dimensions { offer, category, creative, channel, placement };
             entry = if outcome.key == IMPRESSION {
+                if is_plain {
+                    digest = plain_digest(shown.at(at));
+                }
                 PastEntry::Impression(shown.at(at), value.map(|amount| amount.value))
             } else if order.is_some() {
                 let uncounted = withheld.then_some(Uncounted::Holdout);

@@ -189,7 +189,7 @@ impl<'a> Exported<'a> {
         }
 
         for (index, (seen, value)) in profile.exposures.iter().zip(history.values_of(&profile.exposures)).enumerate() {
-            let impression = OutcomeRecord::new(seen.at(), (*seen).into(), IMPRESSION);
+            let impression = OutcomeRecord::new(seen.at(), seen.into(), IMPRESSION);
             exported.add_outcome(RecordId::Impression(index), impression, value);
         }
         for (index, outcome) in history.outcomes.iter().enumerate().filter(|(_, outcome)| outcome.is_exported()) {

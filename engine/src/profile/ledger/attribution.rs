@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{ChannelKey, OfferKey};
 use crate::profile::ledger::offer_facts::{OfferFacts, OutcomeFact, PropositionFact, PropositionId};
+use crate::profile::packed::impressions::Impressions;
 use crate::profile::state::Exposure;
 
 /// The attribution of one outcome.
@@ -24,7 +25,7 @@ pub(crate) struct Link {
 
 /// Returns the attribution of each outcome of `offer`, oldest first. `history` is the profile's list of impressions.
 /// O(facts of the profile + facts of the offer · log).
-pub(crate) fn attribute(facts: &OfferFacts, offer: OfferKey, history: &[Exposure]) -> Vec<Link> {
+pub(crate) fn attribute(facts: &OfferFacts, offer: OfferKey, history: &Impressions) -> Vec<Link> {
     let of_offer = facts.outcomes().iter().enumerate().filter(|(_, outcome)| outcome.shown.offer == offer);
     let links = of_offer.map(|(index, outcome)| Link {
         index,
@@ -48,7 +49,7 @@ impl OfferFacts {
 
         let mut trial = self.clone();
         let index = trial.add_outcome(outcome);
-        let link = attribute(&trial, offer, &[]).into_iter().find(|link| link.index == index)?;
+        let link = attribute(&trial, offer, &Impressions::default()).into_iter().find(|link| link.index == index)?;
         self.proposition(offer, link.proposition?).copied()
     }
 }
@@ -176,13 +177,13 @@ impl<'a> Attribution<'a> {
 
     /// One outcome of each proposition without a reported impression implies one. So does one of the outcomes without a
     /// proposition, unless the offer was shown before the first of them.
-    fn imply(&mut self, history: &[Exposure]) {
+    fn imply(&mut self, history: &Impressions) {
         let can_imply = |link: &Link| !link.is_superseded && self.outcome(link).implied.is_some();
         let mut places: Vec<usize> = (0..self.links.len()).filter(|place| can_imply(&self.links[*place])).collect();
 
         let first_unlinked = places.iter().map(|place| &self.links[*place]).find(|link| link.proposition.is_none());
         if let Some(at) = first_unlinked.map(|link| self.outcome(link).shown.at())
-            && history.iter().any(|seen| seen.offer == self.offer && !seen.is_imported() && seen.at() < at)
+            && history.of_offer(self.offer).any(|seen| !seen.is_imported() && seen.at() < at)
         {
             self.shown.insert(None);
         }

@@ -14,10 +14,11 @@ use bincode::{Decode, Encode};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::codec;
 use crate::collections::SortDyn;
-use crate::keys::{CapKey, ChannelKey, Micros, OfferKey, OutcomeKey};
+use crate::keys::{CapKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey};
 use crate::limits::UNJOINED_PROPOSITIONS_PER_PROFILE;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, DecisionId, Holdouts, TakeAccount};
+use crate::profile::packed::runs;
 use crate::profile::records::{Dimensions, Inherited, Origin, Uncounted};
 use crate::profile::state::Exposure;
 use crate::profile::state::metrics::Feed;
@@ -28,7 +29,7 @@ use crate::time::{Day, SECOND_MS, Timestamp};
 pub type PropositionId = (DecisionId, u16);
 
 /// A decision has chosen an offer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PropositionFact {
     /// The id of the decision.
     pub decision: DecisionId,
@@ -133,7 +134,7 @@ pub(crate) struct Booked {
 }
 
 /// The propositions and outcomes of a profile, each oldest first. A clone shares the outcomes.
-#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct OfferFacts {
     propositions: Vec<PropositionFact>,
     outcomes: SharedOutcomes,
@@ -495,6 +496,40 @@ impl SharedOutcomes {
         SharedOutcomes(Some(Arc::new(Outcomes { list, bytes, due })))
     }
 }
+
+/// The propositions of one decision share their time, and usually their place.
+impl Encode for OfferFacts {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let split = |known: &PropositionFact| {
+            let PropositionFact { decision, rank, shown, until, pending_seconds, sequence, is_joined, evidence } =
+                *known;
+            let mut place = shown.in_category(None);
+            place.offer = OfferKey::NONE;
+            place.creative = CreativeKey::NONE;
+
+            let own = (rank, shown.offer, shown.creative, shown.category(), is_joined, evidence);
+            ((decision, place, until, pending_seconds, sequence), own)
+        };
+        runs::encode(&self.propositions, split, encoder)?;
+        self.outcomes.encode(encoder)?;
+        self.withheld.encode(encoder)
+    }
+}
+
+impl<C> Decode<C> for OfferFacts {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let join = |(decision, place, until, pending_seconds, sequence), own| {
+            let (rank, offer, creative, category, is_joined, evidence) = own;
+            let mut shown = Exposure::in_category(place, category);
+            shown.offer = offer;
+            shown.creative = creative;
+            PropositionFact { decision, rank, shown, until, pending_seconds, sequence, is_joined, evidence }
+        };
+        let propositions = runs::decode(join, decoder)?;
+        Ok(OfferFacts { propositions, outcomes: Decode::decode(decoder)?, withheld: Decode::decode(decoder)? })
+    }
+}
+bincode::impl_borrow_decode!(OfferFacts);
 
 impl Encode for SharedOutcomes {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {

@@ -4,14 +4,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec;
 use crate::keys::{CapKey, MetricKey, Micros};
 use crate::profile::command::past::Total;
 use crate::profile::ledger::readings::{Export, Readings};
+use crate::profile::packed::impressions::Impressions;
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{Exposure, OutcomeRecord};
-use crate::time::Timestamp;
+use crate::time::{HOUR_MS, Timestamp};
 
 /// The content hash and the effects of one imported record, kept to recognize and to undo it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -65,6 +67,8 @@ struct Table {
     /// The digest of each receipt and its range in `bytes`, sorted. After a merge, the digest of an exported record can occur twice.
     index: Vec<(u64, Range<u32>)>,
     bytes: Vec<u8>,
+    /// The receipts that are not in `bytes`, because they follow from their impressions.
+    batches: Vec<Batch>,
     /// No receipt with effects was imported before this time.
     start: Option<Timestamp>,
     readings: Readings,
@@ -74,7 +78,61 @@ struct Table {
     has_removed: bool,
 }
 
+/// The receipts of the plain impressions that were imported for one id in one hour.
+///
+/// A plain impression is a line with nothing but a time and a place, which no cap or metric counts.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+struct Batch {
+    /// The time of the last of the imports.
+    imported_at: Timestamp,
+    scope: u32,
+    impressions: Impressions,
+}
+
+/// Returns the digest of a line that has nothing but the time and the place of this impression.
+pub(crate) fn plain_digest(seen: Exposure) -> u64 {
+    xxh3_64(&codec::encode(&seen.in_category(None)))
+}
+
+impl Batch {
+    fn receipt(&self, seen: Exposure) -> Receipt {
+        let effects = Effects {
+            imported_at: self.imported_at,
+            at: seen.at(),
+            export: None,
+            scope: Some(self.scope),
+            stored: Stored::Impression(seen.moved_to(Timestamp(0)), None),
+            caps: Vec::new(),
+            feeds: Vec::new(),
+        };
+        Receipt { content: None, settled: Vec::new(), effects: Some(effects) }
+    }
+
+    /// Returns an empty batch and an impression from which `digest` and `receipt` follow exactly; `None` if there is none.
+    fn for_receipt(digest: u64, receipt: &Receipt) -> Option<(Batch, Exposure)> {
+        let &Effects { imported_at, at, scope, stored, .. } = receipt.effects.as_ref()?;
+        let Stored::Impression(seen, _) = stored else { return None };
+        let seen = seen.moved_to(at);
+
+        let batch = Batch { imported_at, scope: scope?, impressions: Impressions::default() };
+        (batch.receipt(seen) == *receipt && plain_digest(seen) == digest).then_some((batch, seen))
+    }
+
+    fn key(&self) -> (i64, u32) {
+        (self.imported_at.0 / HOUR_MS, self.scope)
+    }
+
+    fn find(&self, digest: u64, at: Timestamp) -> Option<Receipt> {
+        self.impressions.at(at).find(|seen| plain_digest(*seen) == digest).map(|seen| self.receipt(seen))
+    }
+}
+
 impl Receipt {
+    /// Returns the time under which [`Receipts::get`] finds this receipt.
+    pub(crate) fn at(&self) -> Timestamp {
+        self.effects.as_ref().map_or(Timestamp(0), |effects| effects.at)
+    }
+
     /// Returns true if the metric of `feed` has counted the record.
     pub(crate) fn has_fed(&self, feed: &Feed) -> bool {
         let metric = (feed.metric, feed.generation);
@@ -85,7 +143,7 @@ impl Receipt {
 
 impl Table {
     fn is_empty(&self) -> bool {
-        self.index.is_empty() && self.readings.is_empty() && !self.has_removed
+        self.index.is_empty() && self.batches.is_empty() && self.readings.is_empty() && !self.has_removed
     }
 
     fn place_of(&self, digest: u64) -> Option<usize> {
@@ -103,11 +161,16 @@ impl Receipts {
         Arc::make_mut(self.0.get_or_insert_default())
     }
 
-    /// Returns the first receipt with this digest. O(log receipts).
-    pub(crate) fn get(&self, digest: u64) -> Option<Receipt> {
-        self.all_of(digest).next()
+    fn batches(&self) -> &[Batch] {
+        self.0.as_ref().map_or(&[], |table| &table.batches)
     }
 
+    /// Returns the first receipt with this digest. `at` is the time of its record. O(log receipts + batches).
+    pub(crate) fn get(&self, digest: u64, at: Timestamp) -> Option<Receipt> {
+        self.all_of(digest).next().or_else(|| self.batches().iter().find_map(|batch| batch.find(digest, at)))
+    }
+
+    /// Returns the receipts with this digest that are in no batch.
     fn all_of(&self, digest: u64) -> impl Iterator<Item = Receipt> {
         self.0.iter().flat_map(move |table| {
             let rest = table.index.iter().skip(table.place_of(digest).unwrap_or(table.index.len()));
@@ -115,8 +178,17 @@ impl Receipts {
         })
     }
 
-    /// Returns the receipts, in the order of their digests.
+    /// Returns all receipts with their digests.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Receipt)> {
+        let plain = self
+            .batches()
+            .iter()
+            .flat_map(|batch| batch.impressions.iter().map(|seen| (plain_digest(seen), batch.receipt(seen))));
+        self.indexed().chain(plain)
+    }
+
+    /// Returns the receipts that are in no batch, in the order of their digests.
+    pub(crate) fn indexed(&self) -> impl Iterator<Item = (u64, Receipt)> {
         self.0
             .iter()
             .flat_map(|table| table.index.iter().filter_map(|(digest, range)| Some((*digest, table.read(range)?))))
@@ -124,19 +196,31 @@ impl Receipts {
 
     /// Returns the occurrences that metrics can still take back, each with its time.
     pub(crate) fn occurrences(&self) -> impl Iterator<Item = (Feed, Timestamp)> {
-        let effects = self.iter().filter_map(|(_, receipt)| receipt.effects);
+        let effects = self.indexed().filter_map(|(_, receipt)| receipt.effects);
         effects.flat_map(|Effects { feeds, at, .. }| feeds.into_iter().map(move |feed| (feed, at)))
     }
 
     /// Adds a receipt, before any others with this digest.
     pub(crate) fn insert(&mut self, digest: u64, receipt: &Receipt) {
         let table = self.table_mut();
+        table.start = receipt.effects.iter().map(|effects| effects.imported_at).chain(table.start).min();
+
+        if let Some((new, seen)) = Batch::for_receipt(digest, receipt).filter(|_| table.place_of(digest).is_none()) {
+            let place = table.batches.partition_point(|batch| batch.key() < new.key());
+            if table.batches.get(place).is_none_or(|batch| batch.key() != new.key()) {
+                table.batches.insert(place, new.clone());
+            }
+
+            let batch = &mut table.batches[place];
+            batch.imported_at = batch.imported_at.max(new.imported_at);
+            return batch.impressions.insert(seen);
+        }
+
         let offset = table.bytes.len() as u32;
         table.bytes.extend_from_slice(&codec::encode(receipt));
 
         let place = table.index.partition_point(|(known, _)| *known < digest);
         table.index.insert(place, (digest, offset..table.bytes.len() as u32));
-        table.start = receipt.effects.iter().map(|effects| effects.imported_at).chain(table.start).min();
     }
 
     /// Adds the receipt of a merged id whose digest is taken. `scope` is the hash of that id.
@@ -167,9 +251,23 @@ impl Receipts {
         table.twins.sort_unstable();
     }
 
-    /// Removes the first receipt with this digest, and returns it. O(receipts).
-    pub(crate) fn take(&mut self, digest: u64) -> Option<Receipt> {
-        let receipt = self.get(digest)?;
+    /// Removes the first receipt with this digest, and returns it. `at` is the time of its record. O(receipts).
+    pub(crate) fn take(&mut self, digest: u64, at: Timestamp) -> Option<Receipt> {
+        self.take_indexed(digest).or_else(|| self.take_plain(digest, at))
+    }
+
+    fn take_plain(&mut self, digest: u64, at: Timestamp) -> Option<Receipt> {
+        let place = self.batches().iter().position(|batch| batch.find(digest, at).is_some())?;
+        let batches = &mut self.table_mut().batches;
+        let seen = batches[place].impressions.remove(at, |seen| plain_digest(*seen) == digest)?;
+
+        let receipt = batches[place].receipt(seen);
+        batches.retain(|batch| !batch.impressions.is_empty());
+        Some(receipt)
+    }
+
+    fn take_indexed(&mut self, digest: u64) -> Option<Receipt> {
+        let receipt = self.all_of(digest).next()?;
         let table = self.table_mut();
         let (_, gone) = table.index.remove(table.place_of(digest)?);
         table.bytes.drain(gone.start as usize..gone.end as usize);
@@ -220,7 +318,7 @@ impl Receipts {
             return;
         }
 
-        let receipts = Vec::from_iter(std::iter::from_fn(|| self.take(digest)));
+        let receipts = Vec::from_iter(std::iter::from_fn(|| self.take_indexed(digest)));
         for mut receipt in receipts.into_iter().rev() {
             if let Some(effects) = receipt.effects.as_mut().filter(|effects| is_earlier(effects)) {
                 effects.export = Some(export);
@@ -241,16 +339,18 @@ impl Receipts {
         if let Some(table) = self.0.as_mut().and_then(Arc::get_mut) {
             table.index.shrink_to_fit();
             table.bytes.shrink_to_fit();
+            table.batches.shrink_to_fit();
         }
     }
 
-    /// Returns the size of the receipts in memory, in bytes. O(readings).
+    /// Returns the size of the receipts in memory, in bytes. O(readings + chunks).
     pub(crate) fn weight(&self) -> usize {
         let Some(table) = &self.0 else { return 0 };
         size_of::<Table>()
             + size_of_val(&*table.index)
             + size_of_val(&*table.twins)
             + table.bytes.len()
+            + table.batches.iter().map(|batch| size_of::<Batch>() + batch.impressions.weight()).sum::<usize>()
             + table.readings.weight()
     }
 }

@@ -62,12 +62,19 @@ impl Backfill {
 
     /// Counts the uses in `window` that are in the profile's history but not in the cap's counter. O(history).
     pub fn uses(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
-        self.uses_among(&profile.exposures, profile, window, now)
+        let is_counted = |seen: &Exposure| self.counts(seen.offer, seen.placement());
+        self.uses_with(|| profile.exposures.count(window, now, is_counted), profile, window, now)
     }
 
-    /// Like [`Backfill::uses`], for a caller who knows that `exposures` has all impressions of the offer, oldest first.
+    /// Like [`Backfill::uses`], for a caller who can count the `listed` impressions that the cap applies to.
     /// O(log history + facts in the window).
-    pub(crate) fn uses_among(&self, exposures: &[Exposure], profile: &Profile, window: Window, now: Timestamp) -> u64 {
+    pub(crate) fn uses_with(
+        &self,
+        listed: impl FnOnce() -> u64,
+        profile: &Profile,
+        window: Window,
+        now: Timestamp,
+    ) -> u64 {
         if !self.reads_history() {
             return 0;
         }
@@ -80,7 +87,7 @@ impl Backfill {
                     .filter(|shown| self.counts(shown.offer, shown.placement()) && window.contains(shown.at(), now))
                     .count() as u64
             }
-            CountEvent::Impression => self.impressions(exposures, profile, window, now),
+            CountEvent::Impression => listed() + self.old_impressions(profile, window, now),
 
             CountEvent::Outcome(outcome) => {
                 let recent = window.skip_earlier(profile.outcomes(), |record| record.at, now);
@@ -101,16 +108,12 @@ impl Backfill {
         profile.cap_confirmed(self.cap, window, now) + self.uses(profile, window, now)
     }
 
-    fn impressions(&self, exposures: &[Exposure], profile: &Profile, window: Window, now: Timestamp) -> u64 {
-        let kept = window
-            .skip_earlier(exposures, Exposure::at, now)
-            .iter()
-            .filter(|seen| self.counts(seen.offer, seen.placement()) && window.contains(seen.at(), now));
+    fn old_impressions(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
         let totals = profile.interactions.iter().filter(|interactions| {
             self.is_added && self.placement.is_none() && window.contains(interactions.older_until, now)
         });
         let older = totals.map(|interactions| interactions.older(Counted::Offer(self.offer)));
-        kept.count() as u64 + older.map(u64::from).sum::<u64>()
+        older.map(u64::from).sum()
     }
 
     /// Counts the offer's pending propositions that were reserved before this cap existed. O(reservations + outcomes).

@@ -2,7 +2,7 @@
 
 use crate::keys::CustomerId;
 use crate::limits::{EXPERIMENTS_PER_PROFILE, RETENTION_MS};
-use crate::profile::state::{BucketingId, Exposure, Profile};
+use crate::profile::state::{BucketingId, Profile};
 use crate::profile::tallies::experiments::ExperimentId;
 use crate::time::Timestamp;
 
@@ -80,8 +80,7 @@ impl Profile {
         let windows =
             parts.filter(|part| experiment.is_none_or(|id| id == part.experiment)).flat_map(|part| &part.windows);
         let decided = self.offer_facts().propositions().first().map(|first| first.shown.at());
-        let proposed =
-            decided.into_iter().chain(self.exposures.first().map(Exposure::at)).filter(|_| experiment.is_none());
+        let proposed = decided.into_iter().chain(self.exposures.first_at()).filter(|_| experiment.is_none());
         let first = windows.map(|window| window.at).chain(proposed).min();
         let noted = self.find_bucketing_id(experiment).and_then(|known| known.unenrolled_at);
         (first.unwrap_or(Timestamp::FOREVER), noted.filter(|_| first.is_none()).unwrap_or(Timestamp::FOREVER))

@@ -3,19 +3,32 @@
 use std::ops::{Deref, Range};
 
 use bincode::de::{BorrowDecode, BorrowDecoder, Decoder};
-use bincode::error::DecodeError;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use crate::keys::CapKey;
 
 /// An item that belongs to one cap.
-pub trait OfCap {
+pub trait OfCap: Sized {
     /// Returns the cap that the item belongs to.
     fn cap(&self) -> CapKey;
+
+    /// Encodes a list of such items.
+    ///
+    /// # Errors
+    /// The encoder fails.
+    fn encode_list<E: Encoder>(list: &[Self], encoder: &mut E) -> Result<(), EncodeError>;
+
+    /// Decodes a list that [`OfCap::encode_list`] has written.
+    ///
+    /// # Errors
+    /// The bytes are damaged.
+    fn decode_list<D: Decoder>(decoder: &mut D) -> Result<Vec<Self>, DecodeError>;
 }
 
 /// A list sorted by cap. Items of the same cap keep their insertion order.
-#[derive(Clone, Debug, PartialEq, Encode)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct ByCap<T>(Vec<T>);
 
 impl<T: OfCap> ByCap<T> {
@@ -86,14 +99,20 @@ impl<T: OfCap> FromIterator<T> for ByCap<T> {
     }
 }
 
-// Decoding sorts the list, so that damaged bytes cannot break the binary searches.
-impl<C, T: OfCap + Decode<C>> Decode<C> for ByCap<T> {
-    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        Vec::decode(decoder).map(Self::from_iter)
+impl<T: OfCap> Encode for ByCap<T> {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        T::encode_list(&self.0, encoder)
     }
 }
 
-impl<'de, C, T: OfCap + Decode<C>> BorrowDecode<'de, C> for ByCap<T> {
+// Decoding sorts the list, so that damaged bytes cannot break the binary searches.
+impl<C, T: OfCap> Decode<C> for ByCap<T> {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        T::decode_list(decoder).map(Self::from_iter)
+    }
+}
+
+impl<'de, C, T: OfCap> BorrowDecode<'de, C> for ByCap<T> {
     fn borrow_decode<D: BorrowDecoder<'de, Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
         Self::decode(decoder)
     }

@@ -13,7 +13,7 @@ use crate::limits::{
 };
 use crate::profile::apply::Refusal;
 use crate::profile::state::keyed::Keyed;
-use crate::profile::state::{CapUse, Exposure, InteractionHistory, Named, Profile, Used};
+use crate::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Used};
 use crate::profile::tallies::strata::Contribution;
 use crate::time::{Span, Timestamp};
 
@@ -25,7 +25,7 @@ impl Profile {
     /// # Errors
     /// The combined profile exceeds a limit. The caller must then discard `self`.
     pub(crate) fn take_in(&mut self, other: Profile, scope: u128) -> Result<Vec<Contribution>, Refusal> {
-        self.attributes = fill(&self.attributes, other.attributes);
+        self.attributes = self.attributes.or(&other.attributes);
         let segments: BTreeSet<_> = self.segments.iter().chain(&other.segments).copied().collect();
         self.segments = segments.into_iter().collect();
         for (schema, row) in other.rows {
@@ -36,26 +36,28 @@ impl Profile {
         if self.has_too_many_values() {
             return Err(Refusal::ProfileTooLarge);
         }
-        let exposures = self.exposures.iter().chain(other.exposures.iter()).copied();
-        self.exposures = in_order(exposures, Exposure::at).into();
-        self.agree_on_categories();
+        if !other.exposures.is_empty() {
+            let mut exposures = in_order(self.exposures.iter().chain(other.exposures.iter()), Exposure::at);
+            agree_on_categories(&mut exposures);
+            self.exposures = exposures.into_iter().collect();
+        }
 
         let Some(interactions) = other.interactions else { return Ok(Vec::new()) };
         self.interactions.get_or_insert_default().take_in(*interactions, scope)
     }
+}
 
-    /// Moves all impressions of each offer into the category of the offer's last impression.
-    fn agree_on_categories(&mut self) {
-        let mut last = BTreeMap::<OfferKey, (Timestamp, CategoryKey)>::new();
-        for seen in self.exposures.iter() {
-            if let Some(category) = seen.category() {
-                last.insert(seen.offer, (seen.at(), category));
-            }
+/// Moves all impressions of each offer into the category of the offer's last impression.
+fn agree_on_categories(exposures: &mut [Exposure]) {
+    let mut last = BTreeMap::<OfferKey, (Timestamp, CategoryKey)>::new();
+    for seen in exposures.iter() {
+        if let Some(category) = seen.category() {
+            last.insert(seen.offer, (seen.at(), category));
         }
-        for seen in self.exposures.iter_mut() {
-            if let Some((_, category)) = last.get(&seen.offer).filter(|(at, _)| seen.at() <= *at) {
-                *seen = seen.in_category(Some(*category));
-            }
+    }
+    for seen in exposures {
+        if let Some((_, category)) = last.get(&seen.offer).filter(|(at, _)| seen.at() <= *at) {
+            *seen = seen.in_category(Some(*category));
         }
     }
 }
@@ -150,13 +152,6 @@ impl CapUse {
             (Used::Lifetime(_) | Used::Calendar(..) | Used::Rolling(_), _) => {}
         }
     }
-}
-
-/// Returns the union of two sets of named values. `known` wins where both have a name.
-pub(crate) fn fill(known: &Named, more: Named) -> Named {
-    let mut all: BTreeMap<_, _> = more.into_iter().collect();
-    all.extend(known.iter().cloned());
-    all.into_iter().collect()
 }
 
 /// Sorts items oldest first. Items with the same time keep their order.

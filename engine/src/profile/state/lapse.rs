@@ -70,48 +70,31 @@ impl Profile {
         self.interactions.as_ref().and_then(|interactions| interactions.due.0).into_iter().chain(self.expiry()).min()
     }
 
-    /// Appends an impression, and moves the offer's earlier impressions into its category.
-    pub(crate) fn expose(&mut self, exposure: Exposure) {
-        if let Some(category) = exposure.category() {
-            for earlier in
-                self.exposures.iter_mut().filter(|seen| seen.offer == exposure.offer && seen.at() <= exposure.at())
-            {
-                *earlier = earlier.in_category(Some(category));
-            }
+    /// Adds an impression. It takes the category of the offer's later impressions, and passes its own to the earlier ones.
+    pub(crate) fn expose(&mut self, seen: Exposure) {
+        let is_own = |known: &Exposure| known.offer == seen.offer;
+        let is_elsewhere = |known: &Exposure| is_own(known) && known.category() != seen.category();
+        if !self.exposures.kinds().any(|kind| is_elsewhere(&kind.last)) {
+            return self.exposures.insert(seen);
         }
-        self.push_exposure(exposure);
-    }
 
-    /// Like [`Profile::expose`], for an impression that may be older than others.
-    pub(crate) fn insert_exposure(&mut self, exposure: Exposure) {
-        let place = self.exposures.partition_point(|seen| seen.at() <= exposure.at());
-        let later = self.exposures[place..]
-            .iter()
-            .rev()
-            .filter(|seen| seen.offer == exposure.offer)
-            .find_map(Exposure::category);
-        self.expose(exposure.in_category(later.or(exposure.category())));
-        self.exposures[place..].rotate_right(1);
+        let later = self.exposures.since(seen.at().plus_ms(1)).filter(is_own).filter_map(|known| known.category());
+        let category = later.last().or(seen.category());
+        let must_move = |known: &Exposure| is_own(known) && known.at() <= seen.at() && known.category() != category;
+        if category.is_some() && self.exposures.of_offer(seen.offer).any(|known| must_move(&known)) {
+            let moved = |known: Exposure| if must_move(&known) { known.in_category(category) } else { known };
+            self.exposures = self.exposures.iter().map(moved).collect();
+        }
+        self.exposures.insert(seen.in_category(category));
     }
 
     /// Removes one imported impression, also from the totals of old ones.
     pub(crate) fn retract_imported(&mut self, gone: Exposure) {
         // A later impression may have moved it to another category.
         let sought = gone.imported().in_category(None);
-        if let Some(place) = self.exposures.iter().position(|seen| seen.in_category(None) == sought) {
-            self.exposures = [&self.exposures[..place], &self.exposures[place + 1..]].concat().into();
-            return;
+        if self.exposures.remove(gone.at(), |seen| seen.in_category(None) == sought).is_none() {
+            self.interactions.get_or_insert_default().unfold(&totals_of(&gone), 1);
         }
-
-        self.interactions.get_or_insert_default().unfold(&totals_of(&gone), 1);
-    }
-
-    /// Appends an impression, and leaves the earlier ones unchanged. O(impressions).
-    pub fn push_exposure(&mut self, exposure: Exposure) {
-        let mut list = std::mem::take(&mut self.exposures).into_vec();
-        list.reserve_exact(1);
-        list.push(exposure);
-        self.exposures = list.into_boxed_slice();
     }
 
     /// Frees unused memory, including an empty interaction history, and computes the profile's next due time.
@@ -123,10 +106,17 @@ impl Profile {
                 self.interactions = None;
             } else {
                 interactions.shrink();
-                interactions.due = interactions.find_due();
             }
         }
+        self.note_due();
         self.pack_opt_outs();
+    }
+
+    /// Computes the profile's next due time, which is not stored.
+    pub(crate) fn note_due(&mut self) {
+        if let Some(interactions) = self.interactions.as_mut() {
+            interactions.due = interactions.find_due();
+        }
     }
 
     /// Returns true if the profile holds no data and no opt-outs.
@@ -147,7 +137,7 @@ impl Profile {
     /// Returns the time of the oldest impression, outcome, event or import that `trim_history` can drop.
     pub fn history_start(&self) -> Option<Timestamp> {
         let can_fold = self.interactions.as_ref().is_none_or(|history| history.can_fold());
-        let impression = self.exposures.first().filter(|_| can_fold).map(Exposure::at);
+        let impression = self.exposures.first_at().filter(|_| can_fold);
         let outcome = self.outcomes().first().map(|outcome| outcome.at);
         let event = self.interactions.as_ref().and_then(|history| history.events.start());
         let import = self.interactions.as_ref().and_then(|history| history.receipts.start());
@@ -163,21 +153,19 @@ impl Profile {
             interactions.events.trim(now, age_ms);
             interactions.trim_receipts(now, age_ms);
         }
-        let old = self.exposures.partition_point(|seen| now.since_ms(seen.at()) >= age_ms);
-        if old == 0 {
+        if self.exposures.first_at().is_none_or(|first| now.since_ms(first) < age_ms) {
             return;
         }
         let interactions = self.interactions.get_or_insert_default();
-        let (aged, recent) = self.exposures.split_at(old);
-        let unfolded = aged.iter().filter(|seen| !interactions.fold(&totals_of(seen), 1, seen.at()));
-        self.exposures = unfolded.chain(recent).copied().collect();
+        let through = Timestamp(now.0.saturating_sub(age_ms));
+        self.exposures.remove_through(through, |seen| interactions.fold(&totals_of(seen), 1, seen.at()));
         self.prune_answered();
     }
 
     /// Drops the last positive outcomes of offers that have no impression left, because they no longer affect fatigue.
     pub(crate) fn prune_answered(&mut self) {
         let Some(interactions) = self.interactions.as_mut() else { return };
-        let shown: BTreeSet<_> = self.exposures.iter().map(|seen| seen.offer).collect();
+        let shown: BTreeSet<_> = self.exposures.kinds().map(|kind| kind.last.offer).collect();
         interactions.answered.retain(|(offer, _)| shown.contains(offer));
     }
 }

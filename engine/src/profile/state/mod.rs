@@ -24,7 +24,9 @@ pub(super) mod weight;
 pub mod write_times;
 
 use bincode::de::Decoder;
+use bincode::de::read::Reader;
 use bincode::enc::Encoder;
+use bincode::enc::write::Writer;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
@@ -40,6 +42,9 @@ use crate::profile::ledger::event_log::EventLog;
 use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::offer_facts::OfferFacts;
 use crate::profile::ledger::receipts::Receipts;
+use crate::profile::packed::impressions::Impressions;
+use crate::profile::packed::runs;
+use crate::profile::packed::values::Values;
 use crate::profile::records::Dimensions;
 use crate::profile::state::by_cap::{ByCap, OfCap};
 use crate::profile::state::codes::{CodeHold, PersonalCode};
@@ -50,22 +55,18 @@ use crate::profile::state::pages::PageOffer;
 use crate::profile::state::write_times::WriteTime;
 use crate::profile::tallies::experiments::{ExperimentId, Experiments};
 use crate::time::{Span, Timestamp};
-use crate::value::Value;
-
-/// The attributes of a profile or the columns of a row, sorted by the symbols of their names.
-pub type Named = Box<[(Symbol, Value)]>;
 
 /// Everything that a shard stores about one customer or visitor.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Profile {
-    /// The customer's attributes (`customer.*` in expressions), sorted by symbol.
-    pub attributes: Named,
+    /// The customer's attributes (`customer.*` in expressions).
+    pub attributes: Values,
     /// The customer's segments, sorted by symbol.
     pub segments: Box<[Symbol]>,
     /// Rows by schema, sorted by schema.
-    pub rows: Vec<(SchemaKey, Named)>,
-    /// Impressions, oldest first. The list has no spare capacity, because most profiles are idle most of the time.
-    pub exposures: Box<[Exposure]>,
+    pub rows: Vec<(SchemaKey, Values)>,
+    /// Impressions, oldest first.
+    pub exposures: Impressions,
     /// Outcomes, reservations and all other history. Most profiles have none.
     pub interactions: Option<Box<InteractionHistory>>,
     /// The last visit and expiry of a visitor; `None` for a customer.
@@ -86,8 +87,8 @@ pub struct Visitor {
     pub(crate) opt_outs: Box<[OptOut]>,
 }
 
-/// One confirmed impression, 20 bytes: a profile keeps thousands of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+/// One confirmed impression, in 20 bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Exposure {
     /// The offer that was shown.
     pub offer: OfferKey,
@@ -142,6 +143,11 @@ impl Exposure {
         self.unpack() & IMPORTED != 0
     }
 
+    /// Returns true if the impressions differ at most in their times.
+    pub(crate) fn is_like(&self, other: &Exposure) -> bool {
+        self.offer == other.offer && self.moved_to(other.at()) == *other
+    }
+
     /// Returns the parts of the impression that never change: all but its category.
     pub(crate) fn identity(&self) -> (Timestamp, OfferKey, CreativeKey, ChannelKey, PlacementKey) {
         (self.at(), self.offer, self.creative, self.channel, self.placement())
@@ -179,6 +185,44 @@ impl Exposure {
         self
     }
 }
+
+/// The bytes that hold the mark of an import and the time in an encoded [`Exposure`].
+const MARKED_TIME_BYTES: usize = 6;
+
+/// Each key is written as its successor, so that `NONE` becomes 0, which takes one byte.
+impl Encode for Exposure {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        for key in [self.offer.0, self.creative.0, self.placement().0] {
+            key.wrapping_add(1).encode(encoder)?;
+        }
+        for key in [self.channel.0, self.packed[0]] {
+            key.wrapping_add(1).encode(encoder)?;
+        }
+
+        let marked_time = self.at().0 << 1 | i64::from(self.is_imported());
+        encoder.writer().write(&marked_time.to_le_bytes()[..MARKED_TIME_BYTES])
+    }
+}
+
+impl<C> Decode<C> for Exposure {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let mut key = || u32::decode(decoder).map(|successor| successor.wrapping_sub(1));
+        let offer = OfferKey(key()?);
+        let creative = CreativeKey(key()?);
+        let placement = PlacementKey(key()?);
+        let channel = ChannelKey(u16::decode(decoder)?.wrapping_sub(1));
+        let category = u16::decode(decoder)?.wrapping_sub(1);
+
+        let mut bytes = [0; size_of::<i64>()];
+        decoder.reader().read(&mut bytes[..MARKED_TIME_BYTES])?;
+        let marked_time = i64::from_le_bytes(bytes);
+
+        let mut seen = Exposure::new(Timestamp(marked_time >> 1), offer, creative, channel, placement);
+        seen.packed[0] = category;
+        Ok(if marked_time & 1 == 1 { seen.imported() } else { seen })
+    }
+}
+bincode::impl_borrow_decode!(Exposure);
 
 /// The state of a profile other than attributes and exposures.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -345,11 +389,40 @@ impl OfCap for CapUse {
     fn cap(&self) -> CapKey {
         self.cap
     }
+
+    fn encode_list<E: Encoder>(list: &[Self], encoder: &mut E) -> Result<(), EncodeError> {
+        list.encode(encoder)
+    }
+
+    fn decode_list<D: Decoder>(decoder: &mut D) -> Result<Vec<Self>, DecodeError> {
+        Vec::decode(decoder)
+    }
 }
 
 impl OfCap for Reservation {
     fn cap(&self) -> CapKey {
         self.cap
+    }
+
+    fn encode_list<E: Encoder>(list: &[Self], encoder: &mut E) -> Result<(), EncodeError> {
+        let split = |&Reservation { decision, rank, cap, offer, placement, account, count_on, expires_at }: &Self| {
+            ((decision, placement, account, count_on, expires_at), (rank, cap, offer))
+        };
+        runs::encode(list, split, encoder)
+    }
+
+    fn decode_list<D: Decoder>(decoder: &mut D) -> Result<Vec<Self>, DecodeError> {
+        let join = |(decision, placement, account, count_on, expires_at), (rank, cap, offer)| Reservation {
+            decision,
+            rank,
+            cap,
+            offer,
+            placement,
+            account,
+            count_on,
+            expires_at,
+        };
+        runs::decode(join, decoder)
     }
 }
 

@@ -7,14 +7,16 @@ use crate::primitives::counting::Window;
 use crate::profile::command::{Counted, TakeAccount};
 use crate::profile::ledger::facts::OrderFacts;
 use crate::profile::ledger::offer_facts::OfferFacts;
+use crate::profile::packed::impressions::Impressions;
+use crate::profile::packed::values::Values;
 use crate::profile::state::metrics::Metrics;
-use crate::profile::state::{Exposure, InteractionHistory, Named, OutcomeRecord, Profile, Used};
+use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Used};
 use crate::profile::tallies::experiments::Experiments;
 use crate::time::Timestamp;
 
 impl InteractionHistory {
     /// Returns the value that each of the profile's `exposures` was reported with. O(exposures · log values).
-    pub fn values_of(&self, exposures: &[Exposure]) -> Vec<Option<Micros>> {
+    pub fn values_of(&self, exposures: &Impressions) -> Vec<Option<Micros>> {
         let mut values = BTreeMap::<_, VecDeque<Micros>>::new();
         for (seen, value) in &self.impression_values {
             values.entry(seen.identity()).or_default().push_back(*value);
@@ -41,30 +43,23 @@ impl Profile {
             metrics: all.metrics.clone(),
             ..InteractionHistory::default()
         });
-        Profile { exposures: Box::default(), interactions: interactions.map(Box::new), ..self.clone() }
+        Profile { exposures: Impressions::default(), interactions: interactions.map(Box::new), ..self.clone() }
     }
 
     /// Returns the number of matching impressions in `window` at `now`, plus the unexpired holds of strict policies.
-    /// O(history).
+    /// O(impressions in the window).
     pub fn impressions(&self, counted: Counted, window: Window, now: Timestamp) -> u64 {
-        self.impressions_among(&self.exposures, counted, window, now)
+        self.exposures.count(window, now, |seen| self.counts(counted, seen)) + self.unlisted(counted, window, now)
     }
 
-    /// Like [`Profile::impressions`], for a caller who knows that `exposures` has all stored impressions that can match.
-    pub(crate) fn impressions_among(
-        &self,
-        exposures: &[Exposure],
-        counted: Counted,
-        window: Window,
-        now: Timestamp,
-    ) -> u64 {
-        let inside = |at: Timestamp| window.contains(at, now);
-        let shown = exposures.iter().filter(|seen| self.counts(counted, seen) && inside(seen.at())).count() as u64;
-        let Some(interactions) = &self.interactions else { return shown };
-        let older = if inside(interactions.older_until) { u64::from(interactions.older(counted)) } else { 0 };
+    /// Returns the part of [`Profile::impressions`] that [`Profile::exposures`] does not list: old impressions, and holds.
+    pub(crate) fn unlisted(&self, counted: Counted, window: Window, now: Timestamp) -> u64 {
+        let Some(interactions) = &self.interactions else { return 0 };
+        let older =
+            if window.contains(interactions.older_until, now) { u64::from(interactions.older(counted)) } else { 0 };
         let held =
             interactions.policy_holds.iter().filter(|hold| hold.counted == counted && now < hold.expires_at).count();
-        shown + older + held as u64
+        older + held as u64
     }
 
     /// Returns true if the impression `seen` belongs to the set `counted`.
@@ -81,27 +76,14 @@ impl Profile {
 
     /// Returns the time of the last impression of `offer`.
     pub fn last_shown(&self, offer: OfferKey) -> Option<Timestamp> {
-        self.exposures.iter().rev().find(|seen| seen.offer == offer).map(Exposure::at)
+        self.exposures.kinds().filter(|kind| kind.last.offer == offer).map(|kind| kind.last.at()).max()
     }
 
     /// Returns the fatigue of `offer`: the sum of `2^(-age / half_life)` over its impressions since its last positive
     /// outcome.
     pub fn fatigue(&self, offer: OfferKey, half_life_ms: f64, now: Timestamp) -> f64 {
-        self.fatigue_among(&self.exposures, offer, half_life_ms, now)
-    }
-
-    /// Like [`Profile::fatigue`], for a caller who knows that `exposures` has all impressions of the offer.
-    pub(crate) fn fatigue_among(
-        &self,
-        exposures: &[Exposure],
-        offer: OfferKey,
-        half_life_ms: f64,
-        now: Timestamp,
-    ) -> f64 {
-        let answered = self.answered_at(offer);
-        let weighs = |seen: &Exposure| seen.offer == offer && answered.is_none_or(|at| seen.at() > at);
-        let weight = |seen: &Exposure| libm::exp2(-(now.since_ms(seen.at()).max(0) as f64) / half_life_ms);
-        exposures.iter().filter(|seen| weighs(seen)).map(weight).sum()
+        let after = |offer| self.answered_at(offer).unwrap_or(Timestamp(i64::MIN));
+        self.exposures.fatigue(offer, half_life_ms, after, now)
     }
 
     /// Returns true if [`Profile::exposures`] lists every impression: none has left by age, and no policy has a hold.
@@ -199,7 +181,7 @@ impl Profile {
     }
 
     /// Returns the customer's row of `schema`.
-    pub fn row(&self, schema: SchemaKey) -> Option<&Named> {
+    pub fn row(&self, schema: SchemaKey) -> Option<&Values> {
         self.rows.iter().find(|(key, _)| *key == schema).map(|(_, row)| row)
     }
 }

@@ -41,8 +41,7 @@ impl Profile {
 
     /// Removes one live impression.
     pub(crate) fn retract_exposure(&mut self, gone: Exposure) {
-        let Some(place) = self.exposures.iter().position(|seen| seen.identity() == gone.identity()) else { return };
-        self.exposures = [&self.exposures[..place], &self.exposures[place + 1..]].concat().into();
+        self.exposures.remove(gone.at(), |seen| seen.identity() == gone.identity());
     }
 }
 

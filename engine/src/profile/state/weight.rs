@@ -12,12 +12,13 @@ use crate::limits::{
     SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::Counted;
+use crate::profile::packed::values::{PackedValue, Values};
 use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::merges::{Arrival, LoggedId, MovedOrder};
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::write_times::WriteTime;
-use crate::profile::state::{BucketingId, CapUse, InteractionHistory, Lapsed, Named, PolicyHold, Profile, Reservation};
+use crate::profile::state::{BucketingId, CapUse, InteractionHistory, Lapsed, PolicyHold, Profile, Reservation};
 use crate::profile::tallies::experiments::{Opened, Participation};
 use crate::profile::tallies::phases::Side;
 use crate::time::Timestamp;
@@ -67,10 +68,10 @@ const MARGIN_BYTES: usize = 128 * 1_024;
 const ID_BYTES: usize = 256;
 
 impl Profile {
-    /// Returns the size of the customer's own data: attributes, segments and rows. O(values).
+    /// Returns the size of the customer's attributes, segments and rows when they are unpacked, as in an answer. O(values).
     pub(crate) fn value_weight(&self) -> usize {
-        let rows = self.rows.iter().map(|row| size_of_val(row) + of_named(&row.1)).sum::<usize>();
-        of_named(&self.attributes) + size_of_val(&*self.segments) + rows
+        let rows = self.rows.iter().map(|row| size_of_val(row) + of_unpacked(&row.1)).sum::<usize>();
+        of_unpacked(&self.attributes) + size_of_val(&*self.segments) + rows
     }
 
     /// Returns an upper bound on the decoded size of the whole profile, in bytes. O(size of the profile).
@@ -78,12 +79,14 @@ impl Profile {
         let interactions = self.interactions.as_ref().map_or(0, |interactions| interactions.other_weight());
         let visitor =
             self.visitor.as_deref().map_or(0, |visitor| size_of_val(visitor) + size_of_val(&*visitor.opt_outs));
-        size_of::<Profile>() + self.value_weight() + self.fact_weight() + interactions + visitor
+        let rows = self.rows.iter().map(|row| size_of_val(row) + row.1.weight()).sum::<usize>();
+        let values = self.attributes.weight() + size_of_val(&*self.segments) + rows;
+        size_of::<Profile>() + values + self.fact_weight() + interactions + visitor
     }
 
     /// Returns the bytes that count against the quota `factBytes`. O(groups of metrics + experiments).
     pub fn fact_weight(&self) -> usize {
-        size_of_val(&*self.exposures) + self.interactions.as_ref().map_or(0, |history| history.fact_weight())
+        self.exposures.weight() + self.interactions.as_ref().map_or(0, |history| history.fact_weight())
     }
 
     /// Returns true if attributes, segments or rows are past a limit.
@@ -131,8 +134,16 @@ impl InteractionHistory {
     }
 }
 
-fn of_named(named: &Named) -> usize {
-    named.iter().map(|(_, value)| size_of::<(Symbol, Value)>() + beyond(value)).sum()
+fn of_unpacked(values: &Values) -> usize {
+    let own = |value: PackedValue<'_>| match value {
+        PackedValue::Nested(_) => beyond(&value.unpack()),
+        PackedValue::Null
+        | PackedValue::Bool(_)
+        | PackedValue::Number(_)
+        | PackedValue::Text(_)
+        | PackedValue::Date(_) => value.text_len(),
+    };
+    values.iter().map(|(_, value)| size_of::<(Symbol, Value)>() + own(value)).sum()
 }
 
 /// Returns the number of bytes that a value occupies in addition to its inline size.
@@ -179,7 +190,7 @@ mod tests {
             ($($of:ty),+) => { [$(format!("{}: {}", stringify!($of), size_of::<$of>())),+].join("\n") };
         }
         insta::assert_snapshot!(sizes! {
-            Value, (Symbol, Value), (SchemaKey, Named), Keyed, FirstAnswer, Profile, Visitor, InteractionHistory, Exposure,
+            Value, (Symbol, Value), (SchemaKey, Values), Keyed, FirstAnswer, Profile, Visitor, InteractionHistory, Exposure,
             Counted, OutcomeRecord, CapUse, Reservation, PolicyHold, OptOut, PageOffer, Packed, Ghost, PropositionFact,
             OutcomeFact, Implied, Lapsed, BucketingId, PersonalCode, WriteTime, Series, Tally, Participation, Side, Reaction, Opened, Arrival,
             CodeHold, Conversion

@@ -1,6 +1,7 @@
 //! The interface through which commands read a shard. The committed state and the leader's pending view both
 //! implement it, and the same `apply` runs on both.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
@@ -50,8 +51,8 @@ pub trait StateReader {
     fn level(&self) -> Level;
     /// Returns the hash slots that the shard holds.
     fn share(&self) -> &Share;
-    /// Returns a profile; `None` for an unknown customer.
-    fn profile(&self, id: &ProfileId) -> Option<&Profile>;
+    /// Returns a profile; `None` for an unknown customer. Each call unpacks a profile that the shard has not opened.
+    fn profile(&self, id: &ProfileId) -> Option<Cow<'_, Profile>>;
     /// Returns an escrow account by id.
     fn account(&self, id: AccountId) -> Option<&EscrowAccount>;
     /// Returns the account of a global cap whose period contains `now`.
@@ -76,10 +77,29 @@ pub trait StateReader {
         TenantEscrow { reader: self, tenant }
     }
 
-    /// Returns the customer's profile and the tenant's symbol table, as a decision reads them.
-    fn subject(&self, id: &ProfileId) -> Subject<'_> {
+    /// Returns the names of a tenant, which are empty for an unknown one.
+    fn names_of(&self, tenant: &TenantId) -> &Symbols {
         static NO_NAMES: std::sync::LazyLock<Symbols> = std::sync::LazyLock::new(Symbols::default);
-        Subject { profile: self.profile(id), symbols: self.symbols(&id.tenant).map_or(&*NO_NAMES, Arc::as_ref) }
+        self.symbols(tenant).map_or(&*NO_NAMES, Arc::as_ref)
+    }
+
+    /// Returns the customer's profile and the tenant's symbol table.
+    fn load(&self, id: &ProfileId) -> Loaded<'_> {
+        Loaded { profile: self.profile(id), symbols: self.names_of(&id.tenant) }
+    }
+}
+
+/// A customer's profile, unpacked if necessary, with the names of its symbols.
+#[derive(Debug)]
+pub struct Loaded<'a> {
+    profile: Option<Cow<'a, Profile>>,
+    symbols: &'a Symbols,
+}
+
+impl Loaded<'_> {
+    /// Returns the customer, as a decision reads them.
+    pub fn subject(&self) -> Subject<'_> {
+        Subject { profile: self.profile.as_deref(), symbols: self.symbols }
     }
 }
 

@@ -64,34 +64,33 @@ impl ShardState {
     /// a tenant's customers. The members of a list count one by one. Returns only the most frequent values.
     pub fn count_values(&self, tenant: &TenantId, attribute: Option<&str>) -> ValueCounts {
         let Some(symbols) = self.symbols(tenant) else { return ValueCounts::new() };
-        let mut counts = BTreeMap::<&str, u64>::new();
         let wanted = attribute.and_then(|name| symbols.find(name));
         let texts = self.listed_profiles(tenant, false).take(HINT_PROFILES_MAX).flat_map(|profile| {
-            let segments =
-                profile.segments.iter().filter(|_| attribute.is_none()).map(|segment| &**symbols.name(*segment));
-            let stored = profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row.iter()));
-            let values = stored.filter(|(symbol, _)| Some(*symbol) == wanted).map(|(_, value)| value);
-            let members = values.flat_map(|value| value.as_list().unwrap_or(std::slice::from_ref(value)));
-            segments.chain(members.filter_map(Value::as_text))
+            let segments = profile.segments.iter().filter(|_| attribute.is_none());
+            let mut texts = Vec::from_iter(segments.map(|segment| symbols.name(*segment).to_string()));
+            for value in profile.all_values().filter_map(|values| values.get(wanted?)) {
+                let members = value.as_list().unwrap_or(std::slice::from_ref(&value));
+                texts.extend(members.iter().filter_map(Value::as_text).map(str::to_owned));
+            }
+            texts
         });
+
+        let mut counts = ValueCounts::new();
         for text in texts.take(HINT_VALUES_READ_MAX).filter(|text| (1..=WORD_CHARS_MAX).contains(&text.len())) {
             *counts.entry(text).or_default() += 1;
         }
-        let counts = counts.into_iter().map(|(text, count)| (text.to_owned(), count)).collect_by_insert();
         most_frequent(counts, HINT_VALUES_MAX).into_iter().collect_by_insert()
     }
 
     /// Counts profiles by attribute, for the first `limit` names that sort after `after`. O(all attributes).
     pub fn count_attributes(&self, tenant: &TenantId, after: &str, limit: usize) -> AttributeCounts {
-        let (Some(number), Some(symbols)) = (self.numbers.get(tenant), self.symbols(tenant)) else {
-            return AttributeCounts::new();
-        };
+        let Some(symbols) = self.symbols(tenant) else { return AttributeCounts::new() };
         let mut counts = vec![BTreeMap::new(); symbols.len()];
-        for (symbol, value) in
-            self.unsorted().filter(|entry| entry.tenant == *number).flat_map(|entry| &entry.profile.attributes)
-        {
-            if let Some(of_type) = AttributeType::of(value) {
-                *counts[symbol.0 as usize].entry(of_type).or_insert(0) += 1;
+        for profile in self.unsorted_of(tenant) {
+            for (symbol, value) in profile.attributes.unpacked() {
+                if let Some(of_type) = AttributeType::of(&value) {
+                    *counts[symbol.0 as usize].entry(of_type).or_insert(0) += 1;
+                }
             }
         }
         let named = symbols.names().iter().map(ToString::to_string).zip(counts);

@@ -29,8 +29,8 @@ impl ShardState {
             |source, day| slice.source.is_none_or(|asked| asked == source) && own.evidence.rules().counts(source, day);
         let counts = |part: &&Participation| part.began().is_some_and(|at| is_counted(part.source, Day::of(at)));
         let mut tally = own.departed.tally(experiment, slice, contest, is_counted, drops, now);
-        for entry in self.unsorted().filter(|entry| entry.tenant == *number) {
-            let interactions = entry.profile.interactions.as_ref();
+        for profile in self.unsorted_of(tenant) {
+            let interactions = profile.interactions.as_ref();
             let part = interactions.and_then(|interactions| interactions.experiments.participation(experiment, now));
             if let Some(part) = part.filter(counts) {
                 tally.count(&part.without(|origin| drops.covers(origin)), slice, contest, now);

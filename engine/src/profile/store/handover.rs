@@ -12,17 +12,17 @@ use crate::budget::escrow::{EscrowAccount, units};
 use crate::budget::ledger::Ledger;
 use crate::budget::message::AccountId;
 use crate::collections::CollectByInsert;
-use crate::keys::{Revision, ShardId, Symbol};
+use crate::keys::{Revision, ShardId};
 use crate::limits::PARCEL_BYTES;
 use crate::profile::command::TakeAccount;
 use crate::profile::command::handover::{HandoverStep, ParcelLabel, ParcelPart};
 use crate::profile::ledger::facts::UnitState;
 use crate::profile::slots::{Slot, Slots};
-use crate::profile::state::Profile;
 use crate::profile::store::access::StateReader;
+use crate::profile::store::entry::{Entry, StoredEntry};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::parcel::{Parcel, Parcels};
-use crate::profile::store::shard::{Entry, ShardState};
+use crate::profile::store::shard::ShardState;
 use crate::profile::tallies::evidence::Evidence;
 use crate::time::Timestamp;
 
@@ -89,10 +89,10 @@ impl ShardState {
 
     /// Returns the memory that a slot's profiles and keys take once they are decoded, in bytes.
     fn weight_of(&self, slot: Slot) -> usize {
-        let weight = |entry: &Entry| size_of::<Entry>() + entry.customer.len() + entry.profile.weight();
+        let weight = |entry: &StoredEntry| size_of::<Entry>() + entry.customer().len() + entry.profile().weight();
         let tables = self.tenants.iter().flat_map(|tenant| &tenant.keys);
         let keys: usize = tables.map(|table| table.in_slot(slot).count()).sum();
-        self.whole_chunk(slot).into_iter().map(weight).sum::<usize>() + keys * size_of::<KeyEntry>()
+        self.sorted_chunk(slot).into_iter().map(weight).sum::<usize>() + keys * size_of::<KeyEntry>()
     }
 
     /// Makes `part` the outgoing parcel. Its bytes are the pieces of that state, each after its length.
@@ -174,17 +174,18 @@ impl ShardState {
     fn copy_slots(&mut self, from: &ShardState, slots: &Slots) {
         let mut renames = BTreeMap::new();
         for slot in slots.iter() {
-            let entries = from.whole_chunk(slot);
+            let entries = from.sorted_chunk(slot);
             self.reserve(slot, entries.len());
-            for entry in entries {
+            for stored in entries {
+                let mut entry = stored.entry().into_owned();
                 let source = &from.tenants[entry.tenant as usize];
                 let tenant = self.number_of(&source.id);
                 let symbols = Arc::make_mut(&mut self.tenants[tenant as usize].symbols);
                 let known = renames.entry(tenant).or_insert_with(|| vec![None; source.symbols.len()]);
-                let profile = renamed(&entry.profile, |symbol| {
+                entry.profile.rename(|symbol| {
                     *known[symbol.0 as usize].get_or_insert_with(|| symbols.intern(source.symbols.name(symbol)))
                 });
-                self.put_entry(tenant, from.digest_of(entry), &entry.customer, profile);
+                self.put_entry(tenant, from.digest_of(&entry), &entry.customer, entry.profile);
             }
             for (tenant, kind) in from.tenants.iter().flat_map(|tenant| KeyKind::ALL.map(|kind| (tenant, kind))) {
                 tenant.keys[kind as usize].in_slot(slot).for_each(|entry| self.put_key(&tenant.id, kind, entry));
@@ -316,16 +317,4 @@ fn unpack(parcel: &Parcel, forfeited_through: u64) -> Option<ShardState> {
         emptied.into_iter().for_each(|(id, account)| state.put_account(id, account));
     }
     Some(state)
-}
-
-/// Returns a copy of a profile with the symbols of another shard.
-fn renamed(profile: &Profile, mut rename: impl FnMut(Symbol) -> Symbol) -> Profile {
-    let mut profile = profile.clone();
-    for values in profile.rows.iter_mut().map(|(_, row)| row).chain([&mut profile.attributes]) {
-        values.iter_mut().for_each(|(symbol, _)| *symbol = rename(*symbol));
-        values.sort_unstable_by_key(|(symbol, _)| *symbol);
-    }
-    profile.segments.iter_mut().for_each(|symbol| *symbol = rename(*symbol));
-    profile.segments.sort_unstable();
-    profile
 }

@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod attributes;
+pub(super) mod entry;
 pub(super) mod escrow;
 mod experiments;
 pub mod handover;

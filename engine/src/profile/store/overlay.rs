@@ -4,6 +4,7 @@
 //! The overlay keeps the writes of each pending command. When the command commits, those writes move to the committed
 //! state, so the leader runs a command only once. `apply` is deterministic, so followers reach the same state.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -168,7 +169,10 @@ impl Overlay {
         }
         for (index, (id, profile)) in writes.profiles.iter().enumerate() {
             let replaced = profiles.insert(id.clone(), Touched { by: *last, value: index });
-            let old = replaced.as_ref().map_or_else(|| base.profile(id), |place| written(pending, *last, place));
+            let stored = replaced
+                .as_ref()
+                .map_or_else(|| base.profile(id), |place| written(pending, *last, place).map(Cow::Borrowed));
+            let old = stored.as_deref();
             places.extend(replaced);
             let usage =
                 usage.entry(id.tenant.clone()).or_insert_with(|| Touched { by: *last, value: base.usage(&id.tenant) });
@@ -354,7 +358,7 @@ pub struct View<'a> {
 
 impl<'a> View<'a> {
     /// Returns a tenant's visitors, longest idle first. Visitors that a pending command has changed come last.
-    pub(crate) fn idlest(self, tenant: &'a TenantId) -> impl Iterator<Item = (ProfileId, &'a Profile)> {
+    pub(crate) fn idlest(self, tenant: &'a TenantId) -> impl Iterator<Item = (ProfileId, Cow<'a, Profile>)> {
         let known = self.base.tenant(tenant).map(|tenant| &tenant.visitors);
         let ids = known.into_iter().flatten().map(|(_, id)| ProfileId { tenant: tenant.clone(), customer: id.clone() });
         let committed = ids.filter(move |id| !self.overlay.profiles.contains_key(id));
@@ -366,9 +370,9 @@ impl<'a> View<'a> {
         committed.chain(pending.flatten()).filter_map(move |id| self.find_profile(&id).map(|profile| (id, profile)))
     }
 
-    fn find_profile(self, id: &ProfileId) -> Option<&'a Profile> {
+    fn find_profile(self, id: &ProfileId) -> Option<Cow<'a, Profile>> {
         match self.overlay.profiles.get(id) {
-            Some(place) => written(&self.overlay.pending, self.overlay.last, place),
+            Some(place) => written(&self.overlay.pending, self.overlay.last, place).map(Cow::Borrowed),
             None => self.base.profile(id),
         }
     }
@@ -395,7 +399,7 @@ impl StateReader for View<'_> {
         self.overlay.level.as_ref().map_or(self.base.level(), |touched| touched.value)
     }
 
-    fn profile(&self, id: &ProfileId) -> Option<&Profile> {
+    fn profile(&self, id: &ProfileId) -> Option<Cow<'_, Profile>> {
         self.find_profile(id)
     }
 

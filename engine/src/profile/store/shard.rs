@@ -1,7 +1,8 @@
 //! The committed state of one shard.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::sync::Arc;
 
 use hashbrown::HashTable;
@@ -11,14 +12,16 @@ use crate::budget::escrow::{EscrowAccount, EscrowReport};
 use crate::budget::message::AccountId;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
+use crate::limits::OPEN_PROFILES_PER_SLOT;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::apply::Refusal;
 use crate::profile::records::report::ReportTable;
 use crate::profile::records::state::LogState;
 use crate::profile::slots::{Share, Slot, SlotKey, Slots};
-use crate::profile::state::suppression::{hashed_id, parse_hashed_id};
+
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{Due, ProfileId, StateReader};
+use crate::profile::store::entry::{Entry, StoredEntry};
 use crate::profile::store::escrow::Escrow;
 use crate::profile::store::key_table::{KeyKind, KeyTable};
 use crate::profile::store::parcel::Parcels;
@@ -29,7 +32,7 @@ use crate::profile::tallies::departed::Departed;
 use crate::profile::tallies::evidence::Evidence;
 use crate::time::Timestamp;
 
-/// A shard's committed state. A clone is O(slots). Equal command sequences give equal encoded bytes.
+/// A shard's committed state. A clone is O(slots), and copies no profile. Equal command sequences give equal encoded bytes.
 #[derive(Clone, Debug)]
 pub struct ShardState {
     pub(crate) log_time: Timestamp,
@@ -52,6 +55,8 @@ pub struct ShardState {
     profiles: u64,
     /// The profiles that are part of an unfinished merge, as (tenant number, customer id).
     merging: BTreeSet<(u32, Box<str>)>,
+    /// The keyed hashes of the small profiles that were opened last, oldest first.
+    opened: VecDeque<u64>,
 }
 
 /// A shard's data for one tenant, other than profiles.
@@ -74,43 +79,9 @@ pub(crate) struct Tenant {
 #[derive(Clone, Debug, Default)]
 struct Chunk {
     /// The profiles, by hash of tenant and customer. No result may depend on the iteration order.
-    table: HashTable<Arc<Entry>>,
+    table: HashTable<StoredEntry>,
     /// The number of profiles with data that expires, by expiry time and hash.
     due: BTreeMap<(Timestamp, u64), u32>,
-}
-
-/// One profile in its chunk.
-#[derive(Clone, Debug)]
-pub(crate) struct Entry {
-    pub(crate) tenant: u32,
-    /// The customer's id, or a [`hashed_id`] if the profile is a suppression.
-    pub(crate) customer: Box<str>,
-    pub(crate) profile: Profile,
-}
-
-impl Entry {
-    fn new(tenant: u32, digest: u64, customer: &str, profile: Profile) -> Self {
-        let customer = if profile.is_suppression() { hashed_id(digest).into() } else { customer.into() };
-        Entry { tenant, customer, profile }
-    }
-
-    /// Returns the keyed hash of the customer's id.
-    pub(crate) fn digest(&self, key: &SlotKey, tenant: &TenantId) -> u64 {
-        let stored = parse_hashed_id(&self.customer).filter(|_| self.profile.is_suppression());
-        stored.unwrap_or_else(|| key.digest(tenant, &self.customer))
-    }
-
-    fn hash(&self, key: &SlotKey, tenants: &[Tenant]) -> u64 {
-        locate(self.digest(key, &tenants[self.tenant as usize].id)).1
-    }
-
-    /// Returns true if this entry of `tenant` belongs to `customer`, whose keyed hash is `digest`.
-    fn is(&self, key: &SlotKey, tenant: &TenantId, digest: u64, customer: &str) -> bool {
-        match parse_hashed_id(&self.customer) {
-            Some(_) => self.digest(key, tenant) == digest,
-            None => &*self.customer == customer,
-        }
-    }
 }
 
 impl Default for ShardState {
@@ -123,6 +94,16 @@ impl Default for ShardState {
 /// overlap, while a longer loop over cold profiles waits for each read in turn.
 fn prefetch<T>(items: impl Iterator<Item = T>) {
     items.for_each(|item| _ = std::hint::black_box(item));
+}
+
+/// Returns the keyed hash of an entry's customer id.
+fn digest_of(entry: &StoredEntry, key: &SlotKey, tenants: &[Tenant]) -> u64 {
+    entry.digest(key, &tenants[entry.tenant() as usize].id)
+}
+
+/// Returns an entry's hash in the table of its slot.
+fn hash_of(entry: &StoredEntry, key: &SlotKey, tenants: &[Tenant]) -> u64 {
+    locate(digest_of(entry, key, tenants)).1
 }
 
 /// Returns a profile's slot, and its hash in the slot's table.
@@ -155,6 +136,7 @@ impl ShardState {
             keys_due: None,
             profiles: 0,
             merging: BTreeSet::new(),
+            opened: VecDeque::new(),
         }
     }
 
@@ -172,13 +154,12 @@ impl ShardState {
             chunks: BTreeMap::new(),
             chunks_due: BTreeSet::new(),
             merging: BTreeSet::new(),
+            opened: VecDeque::new(),
             ..*self
         };
-        if let Some((&tenant, profile)) = self.numbers.get(&id.tenant).zip(self.profile(id)) {
-            let digest = self.share.key.digest(&id.tenant, &id.customer.0);
-            let (slot, hash) = locate(digest);
-            let entry = Entry::new(tenant, digest, &id.customer.0, profile.clone());
-            Arc::make_mut(copy.chunks.entry(slot).or_default()).table.insert_unique(hash, Arc::new(entry), |_| hash);
+        if let Some(entry) = self.find(id) {
+            let (slot, hash) = locate(self.share.key.digest(&id.tenant, &id.customer.0));
+            Arc::make_mut(copy.chunks.entry(slot).or_default()).table.insert_unique(hash, entry.clone(), |_| hash);
         }
         copy
     }
@@ -196,10 +177,10 @@ impl ShardState {
     /// Stops holding `slots`, and drops their profiles and keys. Leaves the escrow accounts as they are.
     pub(crate) fn drop_slots(&mut self, slots: &Slots) {
         for slot in slots.iter() {
-            let ids = self
-                .sorted_chunk(slot)
-                .into_iter()
-                .map(|entry| (entry.tenant, self.digest_of(entry), entry.customer.clone()));
+            let entries = self.sorted_chunk(slot).into_iter();
+            let ids = entries.map(|entry| {
+                (entry.tenant(), digest_of(entry, &self.share.key, &self.tenants), entry.customer().to_owned())
+            });
             for (tenant, digest, customer) in ids.collect::<Vec<_>>() {
                 self.put_entry(tenant, digest, &customer, Profile::default());
             }
@@ -225,10 +206,51 @@ impl ShardState {
     }
 
     /// Returns the profile or suppression of the id with the keyed hash `digest`.
-    pub(crate) fn entry_by_digest(&self, tenant: u32, digest: u64) -> Option<&Entry> {
+    pub(crate) fn entry_by_digest(&self, tenant: u32, digest: u64) -> Option<Cow<'_, Entry>> {
         let (slot, hash) = locate(digest);
-        let is_sought = |entry: &Arc<Entry>| entry.tenant == tenant && self.digest_of(entry) == digest;
-        self.chunks.get(&slot)?.table.find(hash, is_sought).map(Arc::as_ref)
+        let is_sought = |entry: &StoredEntry| {
+            entry.tenant() == tenant && digest_of(entry, &self.share.key, &self.tenants) == digest
+        };
+        self.chunks.get(&slot)?.table.find(hash, is_sought).map(StoredEntry::entry)
+    }
+
+    fn find(&self, id: &ProfileId) -> Option<&StoredEntry> {
+        let tenant = *self.numbers.get(&id.tenant)?;
+        let digest = self.share.key.digest(&id.tenant, &id.customer.0);
+        let (slot, hash) = locate(digest);
+        self.chunks.get(&slot)?.table.find(hash, |entry| entry.is(tenant, digest, &id.customer.0))
+    }
+
+    /// Unpacks a customer's profile before a call reads it several times. This changes no result.
+    pub fn open(&mut self, tenant: &TenantId, customer: &CustomerId) {
+        let Some(&number) = self.numbers.get(tenant) else { return };
+        let digest = self.share.key.digest(tenant, &customer.0);
+        let (slot, hash) = locate(digest);
+
+        let is_sought = |entry: &StoredEntry| entry.is(number, digest, &customer.0);
+        let Some(chunk) = self
+            .chunks
+            .get_mut(&slot)
+            .filter(|chunk| chunk.table.find(hash, is_sought).is_some_and(StoredEntry::is_packed))
+        else {
+            return;
+        };
+        if let Some(entry) = Arc::make_mut(chunk).table.find_mut(hash, is_sought) {
+            entry.open();
+            self.enqueue(digest);
+        }
+    }
+
+    /// Adds an entry to the queue of open ones. If the queue is full, packs the entry that was opened longest ago.
+    fn enqueue(&mut self, digest: u64) {
+        self.opened.push_back(digest);
+        if self.opened.len() > OPEN_PROFILES_PER_SLOT * usize::from(self.share.slots.len())
+            && let Some((slot, hash)) = self.opened.pop_front().map(locate)
+            && let Some(chunk) = self.chunks.get_mut(&slot)
+        {
+            // An entry with a similar hash may be packed a little early.
+            Arc::make_mut(chunk).table.iter_hash_mut(hash).for_each(StoredEntry::close);
+        }
     }
 
     /// Returns the number of profiles, including suppressions.
@@ -258,14 +280,15 @@ impl ShardState {
     }
 
     /// Returns the profiles and suppressions that have data due at `now`.
-    fn entries_due(&self, now: Timestamp) -> Vec<&Entry> {
+    fn entries_due(&self, now: Timestamp) -> Vec<&StoredEntry> {
         let mut entries = Vec::new();
         for chunk in self.chunks_due_at(now) {
             for ((at, hash), _) in chunk.due.range(..=(now, u64::MAX)) {
-                let lapsing = chunk.table.iter_hash(*hash).filter(|entry| {
-                    entry.profile.due() == Some(*at) && entry.hash(&self.share.key, &self.tenants) == *hash
-                });
-                entries.extend(lapsing.map(Arc::as_ref));
+                let alike = chunk
+                    .table
+                    .iter_hash(*hash)
+                    .filter(|entry| hash_of(entry, &self.share.key, &self.tenants) == *hash);
+                entries.extend(alike.filter(|entry| entry.profile().due() == Some(*at)));
             }
         }
         entries
@@ -276,8 +299,8 @@ impl ShardState {
     /// A tick cannot open a suppression, because that has no id. Commands drop expired orders themselves when they open
     /// one, so the leader's overlay need not see this change.
     pub(crate) fn lapse_suppressions(&mut self, through: Timestamp) {
-        let due = self.entries_due(through).into_iter().filter(|entry| entry.profile.is_suppression());
-        for mut entry in due.cloned().collect::<Vec<_>>() {
+        let due = self.entries_due(through).into_iter().filter(|entry| entry.is_suppression());
+        for mut entry in due.map(|entry| entry.entry().into_owned()).collect::<Vec<_>>() {
             let digest = self.digest_of(&entry);
             entry.profile.interactions.get_or_insert_default().merges.lapse(self.log_time);
             entry.profile.tidy();
@@ -331,9 +354,18 @@ impl ShardState {
     }
 
     /// Returns all profiles but suppressions, in an order that may differ between replicas.
-    pub(crate) fn unsorted(&self) -> impl Iterator<Item = &Entry> {
-        let entries = self.chunks.values().flat_map(|chunk| chunk.table.iter().map(Arc::as_ref));
-        entries.filter(|entry| !entry.profile.is_suppression())
+    pub(crate) fn unsorted(&self) -> impl Iterator<Item = Cow<'_, Entry>> {
+        self.all_entries().map(StoredEntry::entry)
+    }
+
+    fn all_entries(&self) -> impl Iterator<Item = &StoredEntry> {
+        self.chunks.values().flat_map(|chunk| &chunk.table).filter(|entry| !entry.is_suppression())
+    }
+
+    /// Returns all profiles of a tenant but suppressions, in an order that may differ between replicas.
+    pub(crate) fn unsorted_of(&self, tenant: &TenantId) -> impl Iterator<Item = Cow<'_, Profile>> {
+        let number = self.numbers.get(tenant).copied();
+        self.all_entries().filter(move |entry| Some(entry.tenant()) == number).map(StoredEntry::profile)
     }
 
     /// Returns the slots that may have profiles, in ascending order.
@@ -342,40 +374,31 @@ impl ShardState {
     }
 
     /// Returns the profiles of one slot, sorted by tenant number and customer id.
-    pub(crate) fn sorted_chunk(&self, slot: Slot) -> Vec<&Entry> {
-        let mut entries: Vec<&Entry> =
-            self.chunks.get(&slot).into_iter().flat_map(|chunk| &chunk.table).map(Arc::as_ref).collect();
-        prefetch(entries.iter().map(|entry| entry.customer.bytes().next()));
-        entries.sort_unstable_by(|left, right| (left.tenant, &left.customer).cmp(&(right.tenant, &right.customer)));
-        entries
+    pub(super) fn sorted_chunk(&self, slot: Slot) -> Vec<&StoredEntry> {
+        let entries = || self.chunks.get(&slot).into_iter().flat_map(|chunk| &chunk.table);
+        prefetch(entries().map(StoredEntry::first_byte));
+
+        let mut by_id = Vec::from_iter(entries().map(|entry| (entry.id(), entry)));
+        by_id.sort_unstable_by_key(|(id, _)| *id);
+        by_id.into_iter().map(|(_, entry)| entry).collect()
     }
 
-    /// Like [`ShardState::sorted_chunk`], for a caller that reads each profile whole.
-    pub(crate) fn whole_chunk(&self, slot: Slot) -> Vec<&Entry> {
-        let entries = self.sorted_chunk(slot);
-        let profiles = || entries.iter().map(|entry| &entry.profile);
-        let histories = || profiles().filter_map(|profile| profile.interactions.as_deref());
-        prefetch(profiles().map(|of| (of.attributes.first().map(|(name, _)| *name), of.segments.first().copied())));
-        prefetch(profiles().flat_map(|of| &of.attributes).map(|(_, value)| value.as_text()?.bytes().next()));
-        prefetch(histories().map(|of| of.offers.propositions().len()));
-        prefetch(histories().map(|of| {
-            (of.offers.propositions().first().map(|first| first.rank), of.reservations.first().map(|first| first.rank))
-        }));
-        entries
+    fn stored_in(&self, tenant: &TenantId, slot: Slot) -> impl Iterator<Item = &StoredEntry> {
+        let number = self.numbers.get(tenant).copied();
+        self.sorted_chunk(slot).into_iter().filter(move |entry| Some(entry.tenant()) == number)
     }
 
     /// Returns one tenant's profiles in one slot, sorted by customer id.
-    pub(crate) fn entries_in(&self, tenant: &TenantId, slot: Slot) -> impl Iterator<Item = &Entry> {
-        let number = self.numbers.get(tenant).copied();
-        self.sorted_chunk(slot).into_iter().filter(move |entry| Some(entry.tenant) == number)
+    pub(crate) fn entries_in(&self, tenant: &TenantId, slot: Slot) -> impl Iterator<Item = Cow<'_, Entry>> {
+        self.stored_in(tenant, slot).map(StoredEntry::entry)
     }
 
     /// Returns all profiles of a tenant, in an order that depends only on their ids.
-    pub fn profiles_of(&self, tenant: &TenantId) -> impl Iterator<Item = (CustomerId, &Profile)> {
-        let entries = self.used_slots().flat_map(|slot| self.entries_in(tenant, slot));
+    pub fn profiles_of(&self, tenant: &TenantId) -> impl Iterator<Item = (CustomerId, Cow<'_, Profile>)> {
+        let entries = self.used_slots().flat_map(|slot| self.stored_in(tenant, slot));
         entries
-            .filter(|entry| !entry.profile.is_suppression())
-            .map(|entry| (CustomerId::new(&entry.customer), &entry.profile))
+            .filter(|entry| !entry.is_suppression())
+            .map(|entry| (CustomerId::new(entry.customer()), entry.profile()))
     }
 
     /// Lists a tenant's customers, optionally those in one segment. Reads whole slots until it has `enough`, and also
@@ -389,21 +412,24 @@ impl ShardState {
     ) -> (Vec<CustomerId>, Option<Slot>) {
         let Some(symbols) = self.symbols(tenant) else { return (Vec::new(), None) };
         let segment = segment.map(|name| symbols.find_ignoring_case(name));
-        let is_meant = |entry: &&Entry| {
+        let is_meant = |entry: &&StoredEntry| {
+            let profile = entry.profile();
             let is_in =
-                segment.as_ref().is_none_or(|spellings| spellings.iter().any(|of| entry.profile.segments.contains(of)));
-            is_in && self.is_listed(&entry.profile, include_visitors)
+                segment.as_ref().is_none_or(|spellings| spellings.iter().any(|of| profile.segments.contains(of)));
+            is_in && self.is_listed(&profile, include_visitors)
         };
         read_page(self.used_slots(), enough, |slot| {
-            self.entries_in(tenant, slot).filter(is_meant).map(|entry| CustomerId::new(&entry.customer))
+            self.stored_in(tenant, slot).filter(is_meant).map(|entry| CustomerId::new(entry.customer()))
         })
     }
 
     /// Returns the profiles of the customers that [`ShardState::customers_of`] lists, in any order.
-    pub(crate) fn listed_profiles(&self, tenant: &TenantId, include_visitors: bool) -> impl Iterator<Item = &Profile> {
-        let number = self.numbers.get(tenant).copied();
-        let own = self.unsorted().filter(move |entry| Some(entry.tenant) == number).map(|entry| &entry.profile);
-        own.filter(move |profile| self.is_listed(profile, include_visitors))
+    pub(crate) fn listed_profiles(
+        &self,
+        tenant: &TenantId,
+        include_visitors: bool,
+    ) -> impl Iterator<Item = Cow<'_, Profile>> {
+        self.unsorted_of(tenant).filter(move |profile| self.is_listed(profile, include_visitors))
     }
 
     /// The source of a merge is listed until the merge is complete, because the merge can still be aborted.
@@ -435,11 +461,12 @@ impl ShardState {
     /// Stores or removes one profile, and updates the indexes of due times, visitors and usage.
     pub(crate) fn put_entry(&mut self, tenant: u32, digest: u64, customer: &str, profile: Profile) {
         let key = &self.share.key;
-        let Tenant { id, symbols, usage, visitors, .. } = &mut self.tenants[tenant as usize];
+        let Tenant { symbols, usage, visitors, .. } = &mut self.tenants[tenant as usize];
         let (slot, hash) = locate(digest);
         let chunk = Arc::make_mut(self.chunks.entry(slot).or_default());
-        let is_sought = |entry: &Entry, id: &TenantId| entry.tenant == tenant && entry.is(key, id, digest, customer);
-        let old = chunk.table.find(hash, |entry| is_sought(entry, id)).map(|entry| &entry.profile);
+        let is_sought = |entry: &StoredEntry| entry.is(tenant, digest, customer);
+        let stored = chunk.table.find(hash, is_sought).map(StoredEntry::profile);
+        let old = stored.as_deref();
         let old_due = old.and_then(Profile::due);
         usage.replace(customer, old, &profile);
         let before = old.and_then(Profile::idle_since);
@@ -454,26 +481,21 @@ impl ShardState {
         }
         if chunk.table.len() == chunk.table.capacity() {
             // The table grows, and hashes each id again.
-            prefetch(chunk.table.iter().map(|entry| entry.customer.bytes().next()));
+            prefetch(chunk.table.iter().map(StoredEntry::first_byte));
         }
         let tenants = &self.tenants;
-        let id = &tenants[tenant as usize].id;
-        let place = chunk.table.entry(hash, |entry| is_sought(entry, id), |entry| entry.hash(key, tenants));
+        let place = chunk.table.entry(hash, is_sought, |entry| hash_of(entry, key, tenants));
         let due = profile.due();
         if profile.is_merging() {
             self.merging.insert((tenant, Box::from(customer)));
         } else if !self.merging.is_empty() {
             self.merging.remove(&(tenant, Box::from(customer)));
         }
-        let entry = |profile| Arc::new(Entry::new(tenant, digest, customer, profile));
+
+        let mut is_queued = false;
         match place {
             hashbrown::hash_table::Entry::Occupied(mut place) if !profile.is_empty() => {
-                match Arc::get_mut(place.get_mut()) {
-                    Some(unshared) if unshared.profile.is_suppression() == profile.is_suppression() => {
-                        unshared.profile = profile
-                    }
-                    Some(_) | None => *place.get_mut() = entry(profile),
-                }
+                place.get_mut().replace(digest, customer, profile);
             }
             hashbrown::hash_table::Entry::Occupied(place) => {
                 self.profiles -= 1;
@@ -482,13 +504,22 @@ impl ShardState {
             hashbrown::hash_table::Entry::Vacant(_) if profile.is_empty() => {}
             hashbrown::hash_table::Entry::Vacant(place) => {
                 self.profiles += 1;
-                place.insert(entry(profile));
+                is_queued = profile.is_active();
+                place.insert(StoredEntry::new(tenant, digest, customer, profile, is_queued));
             }
         }
 
-        if old_due == due {
-            return;
+        if old_due != due {
+            self.move_due(slot, hash, old_due, due);
         }
+        if is_queued {
+            self.enqueue(digest);
+        }
+    }
+
+    /// Updates the indexes of due times for the entry with this `hash`.
+    fn move_due(&mut self, slot: Slot, hash: u64, old_due: Option<Timestamp>, due: Option<Timestamp>) {
+        let chunk = Arc::make_mut(self.chunks.entry(slot).or_default());
         let first_due = |chunk: &Chunk| chunk.due.first_key_value().map(|((at, _), _)| (*at, slot));
         let was_first = first_due(chunk);
         if let Some(at) = old_due
@@ -510,18 +541,18 @@ impl ShardState {
 
     /// Applies `change`, which must not alter expiry times, to each history with reservations, orders or loans. O(profiles).
     pub(crate) fn change_holders(&mut self, mut change: impl FnMut(&mut InteractionHistory)) {
-        for chunk in self.chunks.values_mut() {
-            let holds = |entry: &Entry| {
-                entry.profile.interactions.as_ref().is_some_and(|of| {
-                    !of.reservations.is_empty() || !of.orders.is_empty() || of.merges.sealed().is_some()
-                })
-            };
-            if !chunk.table.iter().any(|entry| holds(entry)) {
-                continue;
+        let holds = |of: &InteractionHistory| {
+            !of.reservations.is_empty() || !of.orders.is_empty() || of.merges.sealed().is_some()
+        };
+        for slot in Vec::from_iter(self.used_slots()) {
+            let entries = self.sorted_chunk(slot).into_iter().map(StoredEntry::entry);
+            let holders = entries.filter(|entry| entry.profile.interactions.as_deref().is_some_and(holds));
+
+            for mut entry in Vec::from_iter(holders.map(Cow::into_owned)) {
+                let digest = self.digest_of(&entry);
+                change(entry.profile.interactions.get_or_insert_default());
+                self.put_entry(entry.tenant, digest, &entry.customer, entry.profile);
             }
-            let entries = Arc::make_mut(chunk).table.iter_mut().filter(|entry| holds(entry));
-            let interactions = entries.filter_map(|entry| Arc::make_mut(entry).profile.interactions.as_mut());
-            interactions.for_each(|interactions| change(interactions));
         }
     }
 
@@ -534,7 +565,9 @@ impl ShardState {
         let key = &self.share.key;
         let tenants = &self.tenants;
         if count > 0 {
-            Arc::make_mut(self.chunks.entry(slot).or_default()).table.reserve(count, |entry| entry.hash(key, tenants));
+            Arc::make_mut(self.chunks.entry(slot).or_default())
+                .table
+                .reserve(count, |entry| hash_of(entry, key, tenants));
         }
     }
 
@@ -543,7 +576,7 @@ impl ShardState {
         let key = &self.share.key;
         let tenants = &self.tenants;
         for chunk in self.chunks.values_mut() {
-            Arc::make_mut(chunk).table.shrink_to_fit(|entry| entry.hash(key, tenants));
+            Arc::make_mut(chunk).table.shrink_to_fit(|entry| hash_of(entry, key, tenants));
         }
     }
 }
@@ -569,15 +602,8 @@ impl StateReader for ShardState {
         self.level
     }
 
-    fn profile(&self, id: &ProfileId) -> Option<&Profile> {
-        let tenant = *self.numbers.get(&id.tenant)?;
-        let digest = self.share.key.digest(&id.tenant, &id.customer.0);
-        let (slot, hash) = locate(digest);
-        let is_sought = |entry: &Arc<Entry>| {
-            entry.tenant == tenant && entry.is(&self.share.key, &id.tenant, digest, &id.customer.0)
-        };
-        let entry = self.chunks.get(&slot)?.table.find(hash, is_sought)?;
-        Some(&entry.profile)
+    fn profile(&self, id: &ProfileId) -> Option<Cow<'_, Profile>> {
+        self.find(id).map(StoredEntry::profile)
     }
 
     fn account(&self, id: AccountId) -> Option<&EscrowAccount> {
@@ -621,31 +647,11 @@ impl StateReader for ShardState {
     }
 
     fn due(&self, now: Timestamp) -> Due {
-        let with_ids = self.entries_due(now).into_iter().filter(|entry| !entry.profile.is_suppression());
-        let mut profiles: Vec<_> = with_ids.map(|entry| self.id_of(entry.tenant, &entry.customer)).collect();
+        let with_ids = self.entries_due(now).into_iter().filter(|entry| !entry.is_suppression());
+        let mut profiles: Vec<_> = with_ids.map(|entry| self.id_of(entry.tenant(), entry.customer())).collect();
         profiles.sort_unstable();
         let last = AccountId { tenant: u32::MAX, cap: CapKey(u32::MAX), ordinal: u32::MAX };
         let accounts = self.escrow.due.range(..=(now, last)).map(|(_, id)| *id).collect();
         Due { profiles, accounts }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    impl ShardState {
-        /// Returns a profile's memory overhead in bytes, including its table slot. Excludes its id, attributes,
-        /// segments and rows, and the lists inside its interaction history.
-        pub(crate) fn interaction_bytes(&self, id: &ProfileId) -> usize {
-            let Some(profile) = self.profile(id) else { return 0 };
-            let chunk = &self.chunks[&self.share.key.slot(&id.tenant, &id.customer.0)];
-            let slot = chunk.table.allocation_size().div_ceil(chunk.table.len());
-            // The tenant's number takes a whole word, by alignment; it is part of the id.
-            let given = size_of_val(&profile.attributes) + size_of_val(&profile.segments) + size_of_val(&profile.rows);
-            let fixed = 2 * size_of::<usize>() + size_of::<Entry>() - given - size_of::<Box<str>>() - size_of::<u64>();
-            let interactions = profile.interactions.as_ref().map_or(0, |interactions| size_of_val(&**interactions));
-            fixed + slot + size_of_val(&*profile.exposures) + interactions
-        }
     }
 }

@@ -7,27 +7,28 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
-use crate::codec::{DecodeError, decode, encode_in_one_pass, encode_stored};
-use crate::keys::{CapKey, Revision, TenantId};
+use crate::codec::{DecodeError, decode, decode_next, encode, encode_stored};
+use crate::keys::{CapKey, Revision, Symbol, TenantId};
 use crate::level::Level;
 use crate::limits::PIECE_BYTES;
 use crate::profile::command::handover::ParcelPart;
+use crate::profile::packed::values::Values;
 use crate::profile::records::report::ReportPart;
 use crate::profile::records::state::LogPart;
 use crate::profile::slots::{Share, Slot};
-use crate::profile::state::Profile;
+use crate::profile::store::entry::Entry;
 use crate::profile::store::key_table::{KeyKind, StoredKeys};
 use crate::profile::store::parcel::Parcel;
-use crate::profile::store::shard::{Entry, ShardState, Tenant};
+use crate::profile::store::shard::{ShardState, Tenant};
 use crate::profile::tallies::counts::Counts;
 use crate::profile::tallies::departed::Cell;
 use crate::profile::tallies::evidence::{Evidence, Head, Period};
 use crate::profile::tallies::experiment_tally::PhaseTally;
 use crate::time::Timestamp;
 
-/// One piece of an encoded shard. Its profiles are borrowed for writing, and owned after reading.
+/// One piece of an encoded shard.
 #[derive(Debug, Encode, Decode)]
-enum Piece<P = (u32, Box<str>, Profile)> {
+enum Piece {
     Header {
         log_time: Timestamp,
         fence: Revision,
@@ -65,8 +66,11 @@ enum Piece<P = (u32, Box<str>, Profile)> {
     },
     Accounts(Vec<(AccountId, EscrowAccount)>),
     Closed(Vec<((u32, CapKey), u32)>),
-    /// A batch of profiles, as (tenant number, customer id, profile).
-    Profiles(Vec<P>),
+    /// Some profiles of one slot: their number, and the encoding of each [`Entry`].
+    Profiles {
+        count: usize,
+        bytes: Vec<u8>,
+    },
     /// A part of the parcel that the shard is handing over.
     Outgoing(ParcelPart),
     /// A part of the parcel that the shard is receiving.
@@ -96,7 +100,7 @@ pub enum RestoreError {
 
 impl ShardState {
     /// Encodes the state as pieces of about [`PIECE_BYTES`], which must be read in the same order. Call it on a clone
-    /// to let the shard keep running. It copies no profile.
+    /// to let the shard keep running. It copies the bytes of packed profiles.
     pub fn encode_chunks(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
         let header = Piece::Header {
             log_time: self.log_time,
@@ -184,29 +188,7 @@ impl ShardState {
                     }
                 }
                 Piece::Closed(closed) => Arc::make_mut(&mut state.escrow).closed_below.extend(closed),
-                Piece::Profiles(profiles) => {
-                    if let Some((tenant, customer, _)) =
-                        profiles.iter().find(|(_, _, profile)| !profile.is_suppression())
-                        && let Some(tenant) = state.tenants.get(*tenant as usize)
-                    {
-                        state.reserve(state.share.key.slot(&tenant.id, customer), profiles.len());
-                    }
-                    for (tenant, customer, mut profile) in profiles {
-                        let known = state.tenants.get(tenant as usize).map(|tenant| tenant.symbols.names());
-                        let names = known.ok_or(RestoreError::Broken("a profile belongs to an unknown tenant"))?;
-                        if profile.is_empty()
-                            || profile
-                                .symbols()
-                                .any(|symbol| names.get(symbol.0 as usize).is_none_or(|name| name.is_empty()))
-                        {
-                            return Err(RestoreError::Broken("a profile is empty or refers to an unknown name"));
-                        }
-                        profile.tidy();
-                        let entry = Entry { tenant, customer, profile };
-                        let digest = state.digest_of(&entry);
-                        state.put_entry(tenant, digest, &entry.customer, entry.profile);
-                    }
-                }
+                Piece::Profiles { count, bytes } => state.restore_profiles(count, &bytes)?,
                 Piece::Outgoing(part) => Parcel::collect(&mut state.parcels.outgoing, &part),
                 Piece::Incoming(part) => Parcel::collect(&mut state.parcels.incoming, &part),
                 Piece::End { profiles } => {
@@ -238,14 +220,48 @@ impl ShardState {
         self.tenants.get_mut(tenant as usize).ok_or(RestoreError::Broken("a record belongs to an unknown tenant"))
     }
 
-    fn encode_profiles(&self, slot: Slot) -> impl Iterator<Item = Vec<u8>> + '_ {
-        let weight =
-            |entry: &&Entry| size_of::<(u32, Box<str>, Profile)>() + entry.customer.len() + entry.profile.weight();
-        // A weight is an upper bound on the decoded size, and the heaviest profile is decodable. So every piece is.
-        batches(self.whole_chunk(slot), weight).into_iter().map(|entries| {
-            let stored = entries.iter().map(|entry| (entry.tenant, &entry.customer, &entry.profile));
-            encode_in_one_pass(&Piece::Profiles(stored.collect()))
-        })
+    fn restore_profiles(&mut self, count: usize, mut bytes: &[u8]) -> Result<(), RestoreError> {
+        for number in 0..count {
+            let mut entry: Entry = decode_next(&mut bytes).ok_or(RestoreError::Broken("a profile is damaged"))?;
+            let names = self.restored(entry.tenant)?.symbols.names();
+            let is_known = |symbol: Symbol| names.get(symbol.0 as usize).is_some_and(|name| !name.is_empty());
+            if entry.profile.is_empty() || !entry.profile.symbols().all(is_known) {
+                return Err(RestoreError::Broken("a profile is empty or refers to an unknown name"));
+            }
+            if !entry.profile.all_values().all(Values::is_sound) {
+                return Err(RestoreError::Broken("the values of a profile are damaged"));
+            }
+
+            entry.profile.tidy();
+            let digest = self.digest_of(&entry);
+            if number == 0 {
+                self.reserve(Slot::of(digest), count.min(bytes.len()));
+            }
+            self.put_entry(entry.tenant, digest, &entry.customer, entry.profile);
+        }
+
+        if bytes.is_empty() { Ok(()) } else { Err(RestoreError::Broken("unexpected bytes follow the last profile")) }
+    }
+
+    /// Returns the pieces with the profiles of one slot. A profile that is larger than a piece has one of its own.
+    fn encode_profiles(&self, slot: Slot) -> Vec<Vec<u8>> {
+        let mut pieces = Vec::new();
+        let mut bytes = Vec::new();
+        let mut count = 0;
+        for entry in self.sorted_chunk(slot) {
+            let start = bytes.len();
+            entry.encode_onto(&mut bytes);
+            if count > 0 && bytes.len() > PIECE_BYTES {
+                let last = bytes.split_off(start);
+                pieces.push(encode(&Piece::Profiles { count, bytes }));
+                bytes = last;
+                count = 0;
+            }
+            count += 1;
+        }
+
+        pieces.extend((count > 0).then(|| encode(&Piece::Profiles { count, bytes })));
+        pieces
     }
 }
 

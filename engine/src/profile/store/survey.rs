@@ -11,6 +11,7 @@ use crate::collections::CollectByInsert;
 use crate::expr::Condition;
 use crate::expr::compare::fold_case;
 use crate::keys::{Symbol, TenantId};
+use crate::profile::packed::values::Values;
 use crate::profile::store::access::StateReader;
 use crate::profile::store::attributes::AttributeType;
 use crate::profile::store::shard::ShardState;
@@ -133,10 +134,11 @@ impl ShardState {
             for index in profile.segments.iter().filter_map(|segment| of_segments.get(segment).copied()).flatten() {
                 survey.results[*index].is_found = true;
             }
-            for (symbol, value) in profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row.iter()))
-            {
+            for (symbol, value) in profile.all_values().flat_map(Values::iter) {
                 used += 1;
-                for (index, condition) in of_values.get(symbol).into_iter().flatten() {
+                let Some(probes) = of_values.get(&symbol) else { continue };
+                let value = &value.unpack();
+                for (index, condition) in probes {
                     let result = &mut survey.results[*index];
                     match condition {
                         None => {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::expr::compare::fold_case;
 use crate::keys::Symbol;
+use crate::profile::packed::values::Values;
 use crate::profile::state::Profile;
 
 /// A table that maps the names of attributes, columns and segments to numbers (symbols). A name is removed when no
@@ -116,12 +117,28 @@ impl Symbols {
 }
 
 impl Profile {
+    /// Returns the attributes, and then the columns of each row.
+    pub(crate) fn all_values(&self) -> impl Iterator<Item = &Values> {
+        std::iter::once(&self.attributes).chain(self.rows.iter().map(|(_, row)| row))
+    }
+
     pub(crate) fn symbols(&self) -> impl Iterator<Item = Symbol> {
-        let rows = self.rows.iter().flat_map(|(_, row)| row.iter());
-        self.attributes.iter().chain(rows).map(|(symbol, _)| *symbol).chain(self.segments.iter().copied())
+        self.all_values().flat_map(Values::symbols).chain(self.segments.iter().copied())
     }
 
     pub(crate) fn has_symbols_of(&self, other: Option<&Profile>) -> bool {
-        self.symbols().eq(other.into_iter().flat_map(Profile::symbols))
+        // Most commands change no value, and comparing bytes is faster than reading them.
+        let is_unchanged =
+            |other: &Profile| self.all_values().eq(other.all_values()) && self.segments == other.segments;
+        other.is_some_and(is_unchanged) || self.symbols().eq(other.into_iter().flat_map(Profile::symbols))
+    }
+
+    /// Replaces each symbol with that of another table of names.
+    pub(crate) fn rename(&mut self, mut rename: impl FnMut(Symbol) -> Symbol) {
+        for values in self.rows.iter_mut().map(|(_, row)| row).chain([&mut self.attributes]) {
+            *values = values.renamed(&mut rename);
+        }
+        self.segments.iter_mut().for_each(|symbol| *symbol = rename(*symbol));
+        self.segments.sort_unstable();
     }
 }

@@ -74,7 +74,8 @@ fn run(state: &mut ShardState, command: &ShardCommand) -> Outcome {
 }
 
 fn tally(reader: &impl StateReader, metric: u32, of: u32, now: Timestamp) -> Option<Tally> {
-    let metrics = reader.profile(&ann()).and_then(Profile::metrics)?;
+    let stored = reader.profile(&ann());
+    let metrics = stored.as_deref().and_then(Profile::metrics)?;
     let offer = group(of).offer;
     metrics.tally(MetricKey(metric), GENERATION, &GroupRef { offer, ..GroupRef::default() }, now, window(metric, now))
 }
@@ -167,7 +168,7 @@ proptest! {
                 prop_assert_eq!(tally(&state, metric, of, now), added_up(&happened, metric, of, now));
             }
         }
-        let series = state.profile(&ann()).and_then(Profile::metrics).map_or(0, |metrics| metrics.series().len());
+        let series = state.profile(&ann()).as_deref().and_then(Profile::metrics).map_or(0, |metrics| metrics.series().len());
         prop_assert!(series <= 3 * METRICS as usize);
         prop_assert_eq!(ShardState::decode_chunks(state.encode_chunks()).unwrap().hash(), state.hash());
     }
@@ -220,7 +221,8 @@ fn full_metrics_refuse_a_new_group_and_forget_none() {
     known.caller.fact_bytes = Some(1);
     assert!(matches!(run(&mut state, &known), Outcome::Responded(_)), "a known group counts");
 
-    let metrics = state.profile(&ann()).and_then(Profile::metrics).unwrap();
+    let stored = state.profile(&ann());
+    let metrics = stored.as_deref().and_then(Profile::metrics).unwrap();
     assert_eq!(metrics.series().len(), accepted as usize * 100);
     assert_eq!(
         metrics.tally(MetricKey(7), GENERATION, &GroupRef::of(&feed(0).group), START, Window::Lifetime).unwrap().count,
@@ -240,7 +242,8 @@ fn what_another_meaning_counted_and_what_a_metric_that_is_gone_did_is_forgotten(
         ..feeds(START, 0, 1).remove(0)
     };
     let held = |state: &ShardState| {
-        let metrics = state.profile(&ann()).and_then(Profile::metrics).unwrap();
+        let stored = state.profile(&ann());
+        let metrics = stored.as_deref().and_then(Profile::metrics).unwrap();
         metrics.series().iter().map(|series| (series.metric.0, series.generation)).collect::<Vec<_>>()
     };
     run(&mut state, &event(START, 1, vec![feed(1, 1, 1), feed(1, 1, 2), feed(2, 0, 0)]));

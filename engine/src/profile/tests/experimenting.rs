@@ -293,7 +293,8 @@ proptest! {
                     let keys = offers.iter().map(|offer| OfferKey(*offer)).collect();
                     let enrollment = Enrollment { phase: phase_at(now), stratum: stratum(customer), ..joining(experiment(asked), control, days, keys) };
                     let nothing = Experiments::default();
-                    let known = shard.profile(&id(customer)).and_then(Profile::experiments).unwrap_or(&nothing);
+                    let stored = shard.profile(&id(customer));
+                    let known = stored.as_deref().and_then(Profile::experiments).unwrap_or(&nothing);
                     let before = shard.hash();
                     match known.news(enrollment.clone(), now) {
                         Some(news) => {
@@ -302,9 +303,10 @@ proptest! {
                             let mut overlay = Overlay::new();
                             let (_, foreseen) = overlay.apply(shard, at(), &command);
                             prop_assert!(matches!(foreseen, Outcome::Took(_)));
-                            let seen = overlay.view(shard).profile(&id(customer)).and_then(Profile::experiments).cloned();
+                            let seen = overlay.view(shard).profile(&id(customer)).as_deref().and_then(Profile::experiments).cloned();
                             prop_assert_eq!(apply(shard, at(), &command), foreseen);
-                            prop_assert_eq!(shard.profile(&id(customer)).and_then(Profile::experiments), seen.as_ref());
+                            let stored = shard.profile(&id(customer));
+                            prop_assert_eq!(stored.as_deref().and_then(Profile::experiments), seen.as_ref());
                             prop_assert_eq!(seen.unwrap_or_default().news(enrollment, now), None);
                         }
                         None => prop_assert_eq!(shard.hash(), before),
@@ -407,11 +409,12 @@ fn a_customer_counts_until_the_last_window_is_forgotten_whether_or_not_anybody_l
         segments: Some(vec!["s".to_owned()]),
     };
     apply(&mut state, at(), &command(later, ShardOp::PutProfile(put)));
-    assert!(state.profile(&id(0)).and_then(Profile::experiments).is_some());
+    assert!(state.profile(&id(0)).as_deref().and_then(Profile::experiments).is_some());
     assert_eq!(counted(&state), 0);
     // And a decision begins anew.
     let again = joining(spring, true, 7, vec![OfferKey(1)]);
-    let experiments = state.profile(&id(0)).and_then(Profile::experiments).unwrap();
+    let stored = state.profile(&id(0));
+    let experiments = stored.as_deref().and_then(Profile::experiments).unwrap();
     assert_eq!(experiments.news(again.clone(), later).as_ref(), Some(&again));
     apply(&mut state, at(), &command(later, taking(0, 99, later, again)));
     let tally = total(&state, spring, Slice::default());
@@ -502,7 +505,8 @@ fn a_profile_at_its_limits_takes_part_in_no_more_and_what_it_takes_part_in_goes_
     decisions.push((many(EXPERIMENTS_PER_PROFILE), vec![1], 30));
     decisions.push((many(0), vec![9_999], 30));
     let mut state = enrolled(&decisions);
-    let experiments = state.profile(&id(0)).and_then(Profile::experiments).unwrap();
+    let stored = state.profile(&id(0));
+    let experiments = stored.as_deref().and_then(Profile::experiments).unwrap();
     assert_eq!(experiments.participations().len(), EXPERIMENTS_PER_PROFILE);
     assert!(experiments.participations().iter().all(|part| part.windows.len() == each));
     let wanted = |number: usize| joining(many(number), false, 1, vec![OfferKey(9_999)]);

@@ -17,6 +17,7 @@ use crate::profile::command::decision::{Decision, FlowChoice, Funnel, Ghost, Pro
 use crate::profile::command::*;
 use crate::profile::ledger::facts::{Message, Order, RefundId};
 use crate::profile::ledger::offer_facts::{OutcomeFact, PropositionFact};
+use crate::profile::packed::impressions::Impressions;
 use crate::profile::records::{Dimensions, LoggedSelection};
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::suppression::{ErasedKind, ErasedOrder, Heirs};
@@ -202,7 +203,7 @@ fn rows_that_would_make_a_profile_unreadable_are_refused_and_nothing_is_lost() {
     assert_eq!(outcomes[kept], Outcome::Refused(Refusal::ProfileTooLarge));
     let profile = state.profile(&ann()).unwrap();
     assert_eq!(profile.rows.len(), kept);
-    assert!(decoded_size(profile) <= profile.weight() && profile.weight() < MAX_ENCODED_BYTES);
+    assert!(decoded_size(&*profile) <= profile.weight() && profile.weight() < MAX_ENCODED_BYTES);
     // What is there can be replaced by less.
     let less = PutRow {
         tenant: ann().tenant,
@@ -303,7 +304,7 @@ impl Full {
             Exposure::new(ago(many - index), OfferKey(thing), creative, channel, PlacementKey(thing % 7))
                 .in_category(Some(CategoryKey(thing % 50)))
         });
-        let exposures: Box<[Exposure]> = exposures.collect();
+        let exposures: Vec<Exposure> = exposures.collect();
         if self.older {
             let counted = (0..OLDER_PER_PROFILE as u32).map(|offer| (Counted::Offer(OfferKey(offer)), 1 + offer % 3));
             interactions.older = counted.collect();
@@ -386,20 +387,27 @@ impl Full {
                 answer,
             });
         }
+        let exposures = exposures.into_iter().collect();
         let mut profile = Profile { exposures, interactions: Some(Box::new(interactions)), ..Profile::default() };
         profile.tidy();
         profile
     }
 }
 
+/// Returns impressions that weigh almost `bytes`. Each is a kind of its own, which takes the most room.
+pub(super) fn impressions_of(bytes: usize, at: Timestamp) -> Impressions {
+    let seen = |creative| Dimensions { creative: CreativeKey(creative), ..Dimensions::default() }.at(at);
+    (0..(bytes / 29) as u32).map(seen).collect()
+}
+
 #[test]
 fn a_profile_at_every_limit_can_be_read_again() {
     let mut profile = ALL.profile();
-    let room = (FACT_BYTES_WITH_REFUNDS - profile.fact_weight()) / size_of::<Exposure>();
-    profile.exposures = vec![profile.exposures[0]; profile.exposures.len() + room].into();
+    profile.exposures = Impressions::default();
+    profile.exposures = impressions_of(FACT_BYTES_WITH_REFUNDS - profile.fact_weight(), NOW);
 
     let values = VALUE_BYTES_PER_PROFILE / size_of::<Value>() - 100;
-    profile.attributes = Box::new([(Symbol(0), Value::list(vec![Value::Null; values]))]);
+    profile.attributes = [(Symbol(0), Value::list(vec![Value::Null; values]))].into_iter().collect();
     assert!((VALUE_BYTES_PER_PROFILE * 9 / 10..=VALUE_BYTES_PER_PROFILE).contains(&profile.value_weight()));
     assert!(decoded_size(&profile) <= profile.weight());
     let mut state = ShardState::new();
@@ -574,7 +582,7 @@ fn a_long_history_keeps_each_impression_outcome_and_joined_proposition() {
 
     let after = state.profile(&ann()).unwrap();
     assert_eq!(after.exposures.len(), before.exposures.len() + 10);
-    assert!(after.exposures.starts_with(&before.exposures));
+    assert!(after.exposures.iter().take(before.exposures.len()).eq(before.exposures.iter()));
     assert!(after.outcomes().starts_with(before.outcomes()));
     assert!(after.offer_facts().propositions().starts_with(before.offer_facts().propositions()));
 }
@@ -588,7 +596,8 @@ fn many_later_decisions_leave_an_offer_its_last_proposition() {
         run(&mut state, NOW, ShardOp::Take(Box::new(take(decision, NOW, propositions))));
     }
 
-    let propositions = state.profile(&ann()).unwrap().offer_facts().propositions();
+    let profile = state.profile(&ann()).unwrap();
+    let propositions = profile.offer_facts().propositions();
     assert!(propositions.len() <= UNJOINED_PROPOSITIONS_PER_PROFILE);
     assert_eq!(propositions[0].shown.offer, OfferKey(7));
 }
@@ -596,8 +605,7 @@ fn many_later_decisions_leave_an_offer_its_last_proposition() {
 #[test]
 fn a_profile_beyond_every_reserve_takes_an_opt_out_and_does_not_grow() {
     let mut state = ShardState::new();
-    let count = FACT_BYTES_WITH_REFUNDS / size_of::<Exposure>() + 1;
-    let full = Profile { exposures: vec![Dimensions::default().at(NOW); count].into(), ..Profile::default() };
+    let full = Profile { exposures: impressions_of(FACT_BYTES_WITH_REFUNDS / 10 * 11, NOW), ..Profile::default() };
     state.put_profile(&ann(), full.clone());
 
     let outcome = respond(1, NOW, 1, OutcomeKey(4));

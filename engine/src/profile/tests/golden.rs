@@ -486,7 +486,8 @@ fn what_experiments_keep_keeps_its_bytes() {
 
     let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
     let id = ProfileId { tenant: TenantId::new("acme"), customer: CustomerId::new("ann") };
-    let experiments = state.profile(&id).unwrap().experiments().unwrap();
+    let profile = state.profile(&id).unwrap();
+    let experiments = profile.experiments().unwrap();
     writeln!(lines, "Experiments {}", hex(&encode(experiments))).unwrap();
     insta::assert_snapshot!(lines);
     let restored = ShardState::decode_chunks(&pieces).unwrap();
@@ -504,7 +505,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let steps: [(MergeStep, &[u8]); 11] = [
         (expect.clone(), b"\0\x03bob"),
         (seal.clone(), b"\x01\x03bob"),
-        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
+        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
         (MergeStep::Leave, b"\x03"),
         (MergeStep::Settle, b"\x04"),
         (MergeStep::Abandon, b"\x05"),

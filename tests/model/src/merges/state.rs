@@ -1,5 +1,6 @@
 //! The state, the possible steps and their effects.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -131,12 +132,16 @@ impl State {
         self.mail.insert(encode(&mail), Mail(mail));
     }
 
-    fn profile(&self, customer: usize) -> Option<&Profile> {
+    fn profile(&self, customer: usize) -> Option<Cow<'_, Profile>> {
         self.shards[customer].profile(&id(customer))
     }
 
-    fn arrivals(&self, customer: usize) -> &[Arrival] {
-        self.profile(customer).and_then(Profile::merges).map_or(&[], Known::arrivals)
+    fn merges(&self, customer: usize) -> Known {
+        self.profile(customer).and_then(|profile| profile.merges().cloned()).unwrap_or_default()
+    }
+
+    fn arrivals(&self, customer: usize) -> Vec<Arrival> {
+        self.merges(customer).arrivals().to_vec()
     }
 
     fn open(&self) -> Vec<(usize, OpenMerge)> {
@@ -151,9 +156,10 @@ impl State {
     /// Returns the uses that count, or will. Those of a sealed profile count only if no other has taken it in.
     pub(super) fn counted(&self) -> u64 {
         let counts = |customer: &usize| {
-            let away = self.profile(*customer).and_then(Profile::merges).and_then(Known::away);
+            let merges = self.merges(*customer);
+            let away = merges.away();
             let Some(away) = away.filter(|away| matches!(away.leaving, Leaving::Sealed(_))) else { return true };
-            let mut arrivals = self.arrivals(number(&away.into)).iter();
+            let mut arrivals = self.arrivals(number(&away.into)).into_iter();
             !arrivals.any(|arrival| arrival.merge == away.merge && arrival.arriving != Arriving::Expected)
         };
         let count =
@@ -171,7 +177,8 @@ impl State {
     /// Returns true if each merged id leads straight to a profile that knows it, so that an erasure finds the id.
     pub(super) fn are_links_known(&self) -> bool {
         (0..CUSTOMERS).all(|customer| {
-            let away = self.profile(customer).and_then(Profile::merges).and_then(Known::away);
+            let merges = self.merges(customer);
+            let away = merges.away();
             let Some(away) = away.filter(|away| matches!(away.leaving, Leaving::Gone(..))) else { return true };
             self.arrivals(number(&away.into)).iter().any(|arrival| arrival.merge == away.merge)
         })
@@ -339,7 +346,7 @@ impl Hash for State {
 
 impl fmt::Debug for State {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let merges: Vec<_> = (0..CUSTOMERS).map(|customer| self.profile(customer).and_then(Profile::merges)).collect();
+        let merges: Vec<_> = (0..CUSTOMERS).map(|customer| self.merges(customer)).collect();
         let mail = self.mail.values();
         formatter.debug_struct("State").field("merges", &merges).field("mail", &mail).finish_non_exhaustive()
     }

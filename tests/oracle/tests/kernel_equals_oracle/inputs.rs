@@ -22,10 +22,11 @@ use proffer_engine::profile::command::measuring::{EventRequest, measure_event};
 use proffer_engine::profile::command::{
     CountEvent, Counted, DecisionId, Idempotency, Leader, Position, ShardCommand, ShardOp, Take, TakeAccount,
 };
+use proffer_engine::profile::packed::values::Values;
 use proffer_engine::profile::state::metrics::Metrics;
 use proffer_engine::profile::state::view::{EscrowView, Free, Instant};
 use proffer_engine::profile::state::{
-    BucketingId, CapUse, Exposure, InteractionHistory, Named, OutcomeRecord, PolicyHold, Profile, Reservation, Used,
+    BucketingId, CapUse, Exposure, InteractionHistory, OutcomeRecord, PolicyHold, Profile, Reservation, Used,
 };
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
@@ -138,7 +139,7 @@ impl Inputs {
             | Outcome::Released { .. }
             | Outcome::Imported { .. }
             | Outcome::Done => Ok(Inputs {
-                profile: state.profile(&id).cloned(),
+                profile: state.profile(&id).as_deref().cloned(),
                 symbols: self.symbols.clone(),
                 escrow: Escrow::left(&state),
                 at: self.at,
@@ -256,10 +257,10 @@ fn escrow(catalog: &TenantCatalog, now: Timestamp, dice: &mut Dice) -> Escrow {
     escrow
 }
 
-fn sorted(mut named: Vec<(Symbol, Value)>) -> Named {
+fn sorted(mut named: Vec<(Symbol, Value)>) -> Values {
     named.sort_by_key(|(symbol, _)| *symbol);
     named.dedup_by_key(|(symbol, _)| *symbol);
-    named.into()
+    named.into_iter().collect()
 }
 
 pub fn number_value(dice: &mut Dice) -> Value {
@@ -300,18 +301,12 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
             rows.push((schema.key, sorted(row)));
         }
     }
-    let mut profile = Profile {
-        attributes: sorted(attributes),
-        segments: segments.into(),
-        rows,
-        exposures: Box::default(),
-        ..Profile::default()
-    };
+    let mut profile = Profile { attributes: sorted(attributes), segments: segments.into(), rows, ..Profile::default() };
     let mut interactions = InteractionHistory::default();
     for seed in history {
         happen(catalog, at, &mut profile, &mut interactions, &mut Dice(*seed));
     }
-    profile.exposures.sort_by_key(Exposure::at);
+
     interactions.outcomes.sort_by_key(|record| record.at);
     interactions.opt_outs.sort_unstable();
     interactions.opt_outs.dedup();
@@ -322,9 +317,7 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
     // An offer's impressions all count for its latest category.
     let latest: BTreeMap<OfferKey, Option<CategoryKey>> =
         profile.exposures.iter().map(|seen| (seen.offer, seen.category())).collect();
-    for seen in profile.exposures.iter_mut() {
-        *seen = seen.in_category(latest[&seen.offer]);
-    }
+    profile.exposures = profile.exposures.iter().map(|seen| seen.in_category(latest[&seen.offer])).collect();
     if dice.chance(20) {
         interactions.bucketing_ids.push(BucketingId {
             experiment: None,
@@ -367,13 +360,13 @@ fn measured(catalog: &TenantCatalog, at: &Instant, dice: &mut Dice) -> Metrics {
         };
         let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
         let moment = Instant { now, frame: calendar.frame(now) };
-        let op = ShardOp::Event(measure_event(catalog, state.profile(&id), &request, idempotency, &moment));
+        let op = ShardOp::Event(measure_event(catalog, state.profile(&id).as_deref(), &request, idempotency, &moment));
         let leader = Leader { term: 1, replica: 1 };
         let command = ShardCommand { now, leader, revision: Revision(1), op, caller: Default::default() };
         let outcome = apply(&mut state, Position { leader, index: 1 }, &command);
         assert!(matches!(outcome, Outcome::Responded(_)), "{outcome:?}");
     }
-    state.profile(&id).and_then(Profile::metrics).cloned().unwrap_or_default()
+    state.profile(&id).as_deref().and_then(Profile::metrics).cloned().unwrap_or_default()
 }
 
 fn ago(at: &Instant, dice: &mut Dice) -> Timestamp {
@@ -415,8 +408,12 @@ fn happen(
             let creative =
                 if creatives.is_empty() || dice.chance(30) { CreativeKey::NONE } else { dice.pick(&creatives) };
             let placement = dice.pick(&[PlacementKey(0), PlacementKey(1), PlacementKey(2), PlacementKey::NONE]);
-            let seen = Exposure::new(ago(at, dice), offer, creative, channel, placement);
-            profile.push_exposure(seen.in_category(category));
+            // Some histories are long enough for sealed chunks.
+            let times = if dice.chance(4) { 20 + dice.below(150) } else { 1 };
+            for _ in 0..times {
+                let seen = Exposure::new(ago(at, dice), offer, creative, channel, placement);
+                profile.exposures.insert(seen.in_category(category));
+            }
         }
         10 | 11 => interactions.outcomes.push(OutcomeRecord {
             at: ago(at, dice),

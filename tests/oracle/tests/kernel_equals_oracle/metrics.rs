@@ -45,12 +45,13 @@ fn did(scene: &mut Scene, actions: &[Action<'_>]) {
             frame: Calendar::of(scene.catalog().settings()).frame(now),
         };
         let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
-        let op = ShardOp::Event(measure_event(scene.catalog(), state.profile(&id), &request, idempotency, &at));
+        let op =
+            ShardOp::Event(measure_event(scene.catalog(), state.profile(&id).as_deref(), &request, idempotency, &at));
         let leader = Leader::default();
         let command = ShardCommand { now, leader, revision: Revision(1), op, caller: Default::default() };
         apply(&mut state, Position { leader, index: 1 }, &command);
     }
-    scene.profile = state.profile(&id).cloned().unwrap_or_default();
+    scene.profile = state.profile(&id).as_deref().cloned().unwrap_or_default();
 }
 
 /// Offers a, b (of one category) and c, best first, and a metric `m`.

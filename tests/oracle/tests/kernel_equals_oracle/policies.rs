@@ -25,7 +25,7 @@ fn scene() -> Scene {
     let offer = scene.key("a");
     let category = Some(CategoryKey(0));
     let seen = Exposure::new(at, offer, CreativeKey::NONE, ChannelKey(0), PlacementKey::NONE);
-    scene.profile.push_exposure(seen.in_category(category));
+    scene.profile.exposures.insert(seen.in_category(category));
     let dismissed = OutcomeRecord {
         at,
         offer,

@@ -118,15 +118,13 @@ impl Scene {
             ChannelKey(0),
             PlacementKey::NONE,
         );
-        self.profile.push_exposure(seen);
+        self.profile.exposures.insert(seen);
         self
     }
 
     pub fn has(&mut self, name: &str, value: Value) -> &mut Self {
         let symbol = self.symbols.intern(name);
-        let mut attributes = std::mem::take(&mut self.profile.attributes).into_vec();
-        attributes.push((symbol, value));
-        self.profile.attributes = attributes.into();
+        self.profile.attributes = self.profile.attributes.unpacked().chain([(symbol, value)]).collect();
         self
     }
 

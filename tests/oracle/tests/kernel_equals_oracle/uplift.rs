@@ -107,14 +107,14 @@ fn a_model_parts_customers_and_offers_are_ranked_by_what_they_change_for_each_pa
         let worse = 0.353_553;
         scene.has("tier", text("gold")).has("age", number(29.0));
         assert_scored(&scene, &[("a", better), ("b", worse)]);
-        scene.profile.attributes = Box::default();
+        scene.profile.attributes = Default::default();
         scene.has("tier", text("silver")).has("age", number(30.0));
         assert_scored(&scene, &[("b", better), ("a", worse)]);
-        scene.profile.attributes = Box::default();
+        scene.profile.attributes = Default::default();
         scene.has("age", number(3.0));
         assert_scored(&scene, &[("b", better), ("a", worse)]);
         // Of others nobody was asked yet: the mean of all, a third of 0.05 either way.
-        scene.profile.attributes = Box::default();
+        scene.profile.attributes = Default::default();
         assert_scored(&scene, &[("b", 0.5 * (1.0 + 1.0 / 6.0_f64).sqrt()), ("a", 0.5 * (1.0 - 1.0 / 6.0_f64).sqrt())]);
         let patch = map(&[("status", text("paused"))]);
         scene.made.apply(Op::Update { kind: EntityKind::Model, id: "who".to_owned(), patch, expected: None });

@@ -327,7 +327,8 @@ impl Bank {
         let Bank { tenant, snapshot, shard, binding, scratch, .. } = self;
         let id = ProfileId { tenant: tenant.clone(), customer: request.customer.clone() };
         let nobody = Arc::new(Symbols::default());
-        let subject = Subject { profile: shard.profile(&id), symbols: shard.symbols(tenant).unwrap_or(&nobody) };
+        let stored = shard.profile(&id);
+        let subject = Subject { profile: stored.as_deref(), symbols: shard.symbols(tenant).unwrap_or(&nobody) };
         decide(snapshot, subject, binding, &NoEscrow, learned, request, at, self.calls, scratch)
     }
 
@@ -337,7 +338,8 @@ impl Bank {
         let at = self.at(now);
         let decision = self.decide(&request, &at, learned);
         let profile = ProfileId { tenant: self.tenant.clone(), customer: id.clone() };
-        let enrollments = enrollments_of(&self.snapshot, self.shard.profile(&profile), &request, &decision, &at);
+        let enrollments =
+            enrollments_of(&self.snapshot, self.shard.profile(&profile).as_deref(), &request, &decision, &at);
         let taking = Taking {
             decision: DecisionId(self.calls),
             idempotency: None,
@@ -348,7 +350,8 @@ impl Bank {
             provenance: Default::default(),
         };
         let symbols = self.shard.symbols(&self.tenant).expect("rows were loaded");
-        let subject = Subject { profile: self.shard.profile(&profile), symbols };
+        let stored = self.shard.profile(&profile);
+        let subject = Subject { profile: stored.as_deref(), symbols };
         let take = take_of(&self.snapshot, subject, &mut self.binding, &NoEscrow, &request, &decision, &at, taking);
         if let Some(take) = take {
             self.apply(now, ShardOp::Take(Box::new(Take { enrollments, ..take })));

@@ -194,7 +194,8 @@ impl Shop {
         let state = &self.cluster.shards[usize::from(number.0)].state;
         let now = self.cluster.now;
         let snapshot = &self.snapshot;
-        let subject = state.subject(&id);
+        let loaded = state.load(&id);
+        let subject = loaded.subject();
         let escrow = &state.escrow(0);
         let at = &Instant { now, frame: snapshot.calendar().frame(now) };
         let binding = &mut self.bindings[usize::from(number.0)];

@@ -400,8 +400,12 @@ impl<'a> Planner<'a> {
 
         let properties = &properties;
         let withheld = line.withheld;
+        let has_more = value.is_some() || line.currency.is_some() || !properties.is_empty() || category.is_some();
+        let is_exempt = !line.exempt_caps.is_empty() || !line.exempt_metrics.is_empty();
+        let is_plain = id.is_none() && day.is_none() && line.occurrence == 1 && !has_more && !is_exempt;
         let request = PastRequest {
             digest,
+            is_plain,
             content: has_identity.then_some(content as u32),
             scope: xxh3_64(line.customer_id.0.as_bytes()) as u32,
             export,

@@ -434,7 +434,7 @@ fn describe<'a>(
         rows: rows(names.catalog, profile),
         opt_outs: interactions.opt_outs.iter().map(|opt_out| describe_opt_out(*opt_out, names.catalog)).collect(),
         contact_counts: contact_counts(names, &history, now),
-        exposures: profile.impressions().map(|(seen, value)| names.exposure(seen, value)).collect(),
+        exposures: profile.impressions().map(|(seen, value)| names.exposure(&seen, value)).collect(),
         earlier_exposures: (!interactions.older.is_empty()).then(|| Earlier {
             until: iso(interactions.older_until),
             counts: interactions.older.iter().map(count).collect(),

@@ -215,7 +215,8 @@ impl Run {
                 opt_out: None,
                 withheld: false,
             };
-            let respond = plan_respond(under.catalog, self.histories.profile(&visit.id), &self.pools, request, at);
+            let respond =
+                plan_respond(under.catalog, self.histories.profile(&visit.id).as_deref(), &self.pools, request, at);
             self.apply(ShardOp::Respond(Box::new(respond)), at.now);
         }
     }

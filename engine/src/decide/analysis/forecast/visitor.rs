@@ -35,6 +35,6 @@ impl Visitor {
 
     /// Returns true if the customer had seen an offer on an earlier day.
     pub fn is_returning(&self) -> bool {
-        self.profile.exposures.first().is_some_and(|first| first.at() < self.trace.recorded.frame.day.from)
+        self.profile.exposures.first_at().is_some_and(|first| first < self.trace.recorded.frame.day.from)
     }
 }

@@ -256,12 +256,15 @@ impl<L: StateReader> Draft<'_, L> {
 impl Profile {
     /// Changes the place of one live impression.
     fn move_exposure(&mut self, from: Exposure, to: Dimensions) {
-        let is_meant = |seen: &&mut Exposure| seen.identity() == from.identity() && !seen.is_imported();
-        let values = self.interactions.iter_mut().flat_map(|history| &mut history.impression_values);
-        let valued = values.map(|(seen, _)| seen).find(is_meant);
+        let is_meant = |seen: &Exposure| seen.identity() == from.identity() && !seen.is_imported();
+        let moved = |seen: Exposure| to.at(seen.at()).in_category(seen.category());
+        if let Some(seen) = self.exposures.remove(from.at(), is_meant) {
+            self.exposures.insert(moved(seen));
+        }
 
-        for seen in self.exposures.iter_mut().find(is_meant).into_iter().chain(valued) {
-            *seen = to.at(seen.at()).in_category(seen.category());
+        let mut values = self.interactions.iter_mut().flat_map(|history| &mut history.impression_values);
+        if let Some((seen, _)) = values.find(|(seen, _)| is_meant(seen)) {
+            *seen = moved(*seen);
         }
     }
 

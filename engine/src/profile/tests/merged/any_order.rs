@@ -77,7 +77,7 @@ impl Three {
             }
             None => {
                 let profile = self.shards[shard_of(other)].profile(&id(other));
-                let arrivals = profile.and_then(Profile::merges).map_or(&[][..], Merges::arrivals);
+                let arrivals = profile.as_deref().and_then(Profile::merges).map_or(&[][..], Merges::arrivals);
                 match arrivals.iter().find(|arrival| arrival.merge == merge).map(|arrival| arrival.arriving) {
                     None => drop(self.say(here, merge, MergeStep::Reopen)),
                     Some(Arriving::Settled) => drop(self.say(here, merge, MergeStep::Leave)),

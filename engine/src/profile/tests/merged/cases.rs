@@ -45,8 +45,7 @@ fn the_known_profiles_attributes_win_the_others_fill_gaps_and_segments_unite() {
     merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
     let profile = state.profile(&id("ann")).unwrap();
     let names = state.symbols(&id("ann").tenant).unwrap();
-    let attribute =
-        |name| profile.attributes.iter().find(|(symbol, _)| &**names.name(*symbol) == name).unwrap().1.clone();
+    let attribute = |name| profile.attributes.get(names.find(name).unwrap()).unwrap();
     assert_eq!(["age", "device", "income"].map(attribute), [41.0, 2.0, 9.0].map(Value::Number));
     assert_eq!(profile.segments.len(), 3);
 }
@@ -137,7 +136,8 @@ fn a_profile_that_comes_from_a_shard_whose_clock_runs_ahead_can_be_stored_and_co
         let restored = ShardState::decode_chunks(target.encode_chunks()).expect("any replica can read it");
         assert_eq!(restored.hash(), target.hash());
         for metric in 0..3 {
-            let metrics = restored.profile(&id("ann")).unwrap().metrics().unwrap();
+            let profile = restored.profile(&id("ann")).unwrap();
+            let metrics = profile.metrics().unwrap();
             let tally = metrics.tally(MetricKey(metric), 1, &GroupRef::default(), now, Window::Lifetime).unwrap();
             assert_eq!((tally.count, tally.sum), (2, 5), "{ahead} ms ahead, metric {metric}");
         }
@@ -159,7 +159,7 @@ fn a_profile_with_metrics_experiments_and_merges_survives_encoding_and_decoding(
     assert_eq!(history.metrics.series().len(), 3);
     assert_eq!(history.experiments.participations()[0].reactions.len(), 1);
     assert_eq!(history.merges.arrivals().len(), 1);
-    assert_eq!(&decode::<Profile>("a profile", &encode(profile)).unwrap(), profile);
+    assert_eq!(decode::<Profile>("a profile", &encode(&*profile)).unwrap(), *profile);
     let restored = ShardState::decode_chunks(state.encode_chunks()).unwrap();
     assert_eq!((restored.profile(&id("ann")), restored.hash()), (Some(profile), state.hash()));
 }
@@ -209,15 +209,14 @@ fn what_one_profile_cannot_hold_is_refused_and_the_source_opens_again_as_it_was(
             run(&mut state, START, taking(who, u64::from(cap), 1, START, vec![unit]));
         }
     }
-    let before = state.profile(&id("anonymous")).unwrap().clone();
+    let before = state.profile(&id("anonymous")).unwrap().into_owned();
     assert!(before.interactions.as_ref().unwrap().cap_uses.len() * 2 > INTERACTIONS_PER_PROFILE);
     assert_eq!(merge_within(&mut state, START, 1, "anonymous", "ann"), Err(Refusal::ProfileTooLarge));
     run(&mut state, START, step("anonymous", MergeId(1), MergeStep::Reopen));
-    assert_eq!(state.profile(&id("anonymous")), Some(&before));
+    assert_eq!(state.profile(&id("anonymous")).as_deref(), Some(&before));
     assert!(!state.is_merging());
 
-    let seen = crate::profile::records::Dimensions::default().at(START);
-    let exposures = vec![seen; PROFILE_TRANSFER_BYTES / crate::codec::encoded_len(&seen) + 1].into();
+    let exposures = crate::profile::tests::fullness::impressions_of(2 * PROFILE_TRANSFER_BYTES, START);
     state.put_profile(&id("large"), Profile { exposures, ..Profile::default() });
     assert_eq!(
         merge_within(&mut state, START, 2, "large", "ann"),
@@ -278,7 +277,8 @@ fn a_restore_removes_the_mention_of_an_erased_alias() {
         merge_within(&mut state, START, merge, source, "ann").unwrap();
     }
     assert_eq!(state.erase_where(|erased| *erased == id("older")), 1);
-    let arrivals = state.profile(&id("ann")).unwrap().merges().unwrap().arrivals();
+    let profile = state.profile(&id("ann")).unwrap();
+    let arrivals = profile.merges().unwrap().arrivals();
     assert_eq!(Vec::from_iter(arrivals.iter().map(|arrival| &*arrival.from.0)), ["old"]);
 }
 
@@ -359,7 +359,7 @@ fn ticks_drop_the_hashes_of_erased_orders_and_keep_the_opt_outs() {
     assert_eq!(state.next_due(), Some(orders[1].until));
     run(&mut state, orders[1].until, ShardOp::Tick);
     assert_eq!((state.next_due(), state.profile_count()), (None, 1));
-    assert_eq!(state.profile(&id("ann")), Some(&Profile::suppression(&[OptOut::All], &[])));
+    assert_eq!(state.profile(&id("ann")).as_deref(), Some(&Profile::suppression(&[OptOut::All], &[])));
 }
 
 #[test]
@@ -406,7 +406,8 @@ fn a_merge_keeps_every_enrollment_or_is_refused() {
     assert_eq!(merge_within(&mut state, later, 1, "other", "ann"), Err(Refusal::ProfileTooLarge));
 
     assert_eq!(merge_within(&mut state, later, 2, "earlier", "ann"), Ok(()));
-    let experiments = state.profile(&id("ann")).unwrap().experiments().unwrap();
+    let profile = state.profile(&id("ann")).unwrap();
+    let experiments = profile.experiments().unwrap();
     assert!(experiments.participation(ExperimentId(0), later).unwrap().control);
 }
 

@@ -105,8 +105,8 @@ impl Fixture {
 
     fn compare(&self, later: i64) -> Result<(), TestCaseError> {
         let now = self.now.plus_ms(later);
-        let unknown = Profile::default();
-        let [merged, one] = [&self.target, &self.both].map(|state| state.profile(&id("ann")).unwrap_or(&unknown));
+        let profiles = [&self.target, &self.both].map(|state| state.profile(&id("ann")).unwrap_or_default());
+        let [merged, one] = profiles.each_ref().map(|profile| &**profile);
         let counted = (1..5).flat_map(|key| {
             [
                 Counted::Offer(OfferKey(key)),
@@ -127,7 +127,7 @@ impl Fixture {
         }
         for offer in (1..5).map(OfferKey) {
             prop_assert_eq!(merged.last_shown(offer), one.last_shown(offer));
-            let category = |of: &Profile| of.exposures.iter().rfind(|seen| seen.offer == offer)?.category();
+            let category = |of: &Profile| of.exposures.of_offer(offer).last()?.category();
             prop_assert_eq!(category(merged), category(one));
             prop_assert_eq!(merged.fatigue(offer, 1e7, now), one.fatigue(offer, 1e7, now));
         }
@@ -164,7 +164,8 @@ proptest! {
         }));
         fixture.merge(twice);
         fixture.compare(0)?;
-        let held = fixture.target.profile(&id("ann")).into_iter().flat_map(|of| of.interactions.iter().flat_map(|of| of.reservations.iter()));
+        let profile = fixture.target.profile(&id("ann"));
+        let held = profile.iter().flat_map(|of| of.interactions.iter().flat_map(|of| of.reservations.iter()));
         let global = held.filter(|held| matches!(held.account, TakeAccount::Global { .. })).count() as u64;
         prop_assert_eq!(account(&fixture.target).reserved(), global + others, "each hold has a unit, and each unit a hold");
         prop_assert_eq!(account(&fixture.source).reserved(), 0);

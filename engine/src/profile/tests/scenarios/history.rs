@@ -1,9 +1,13 @@
 //! A profile's history stays small, and still counts every impression.
 
+use std::borrow::Cow;
+
 use super::*;
+use crate::limits::OPEN_PROFILES_PER_SLOT;
 use crate::profile::apply::apply_logged;
 use crate::profile::command::decision::PropositionKind;
 use crate::profile::records::RecordBody;
+use crate::profile::slots::Slot;
 use crate::profile::slots::{SLOTS, SlotKey};
 
 #[test]
@@ -34,7 +38,8 @@ fn repeated_outcomes_are_counted_and_not_kept_one_by_one() {
         fixture.responding(shown);
         fixture.wait(1);
     }
-    let [repeated] = fixture.ann().outcomes() else { panic!("{:?}", fixture.ann().outcomes()) };
+    let stored = fixture.ann();
+    let [repeated] = stored.outcomes() else { panic!("{:?}", fixture.ann().outcomes()) };
     assert_eq!((repeated.times, repeated.repeat, repeated.at), (4, true, fixture.now.plus_ms(-1)));
 }
 
@@ -46,7 +51,8 @@ fn a_ghost_is_remembered_once_per_offer() {
         took(fixture.taking(Take { ghosts: vec![ghost], ..fixture.take(decision, Vec::new()) }));
         fixture.wait(1);
     }
-    let ghosts = &fixture.ann().interactions.as_ref().unwrap().ghosts;
+    let stored = fixture.ann();
+    let ghosts = &stored.interactions.as_ref().unwrap().ghosts;
     assert_eq!(ghosts.as_slice(), [(ghost, Timestamp(500 * DAY_MS))]);
 }
 
@@ -80,22 +86,10 @@ fn a_profile_with_ten_impressions_is_small() {
     fixture.wait(1);
     fixture.run(ShardOp::Tick);
     assert_eq!(fixture.state.next_due(), None);
-    let restored = ShardState::decode_chunks(fixture.state.encode_chunks()).unwrap();
-    for state in [&fixture.state, &restored] {
-        let mut own = 0;
-        let mut all = 0;
-        for (customer, profile) in state.profiles_of(&ann().tenant) {
-            let id = ProfileId { tenant: ann().tenant, customer };
-            let owned = state.interaction_bytes(&id);
-            own += owned;
-            all +=
-                owned + size_of_val(&*profile.attributes) + size_of_val(&*profile.segments) + 80 + id.customer.0.len();
-        }
-        let own = own / PROFILES as usize;
-        let all = all / PROFILES as usize;
-        assert!(own <= 274, "{own} bytes beside what the channel sends");
-        assert!(all <= 600, "{all} bytes in all");
-    }
+
+    // A packed profile is its encoding.
+    let bytes = fixture.state.encode_chunks().map(|piece| piece.len()).sum::<usize>() / PROFILES as usize;
+    assert!(bytes <= 200, "{bytes} bytes for each profile");
 }
 
 #[test]
@@ -117,4 +111,32 @@ fn the_log_has_the_kind_of_each_proposition_and_its_score_after_pacing() {
         logged,
         [(PropositionKind::Mandatory, 0.5), (PropositionKind::Regular, 0.25), (PropositionKind::Fallback, 0.5)]
     );
+}
+
+#[test]
+fn the_form_of_a_profile_changes_no_result_and_few_profiles_stay_open() {
+    const PROFILES: usize = 3 * OPEN_PROFILES_PER_SLOT;
+    let id = |number: u32| ProfileId { tenant: ann().tenant, customer: CustomerId::new(format!("c{number}")) };
+    let is_in_slot = |id: &ProfileId| SlotKey::default().slot(&id.tenant, &id.customer.0) == Slot(0);
+    let ids = Vec::from_iter((0..).map(id).filter(is_in_slot).take(PROFILES));
+    let is_open = |state: &ShardState, id| matches!(state.profile(id), Some(Cow::Borrowed(_)));
+
+    let mut fixture = Fixture::new();
+    fixture.state = ShardState::holding(SlotKey::default(), [Slot(0)].into_iter().collect());
+    for (decision, ProfileId { tenant, customer }) in (0..).zip(ids.iter().chain(&ids[..10]).cloned()) {
+        let shown = vec![proposition(1, vec![fixture.own(9, Window::Lifetime)])];
+        took(fixture.taking(Take { tenant, customer, ..fixture.take(decision, shown) }));
+        fixture.wait(1);
+    }
+    assert!(is_open(&fixture.state, &ids[9]) && !is_open(&fixture.state, &ids[10]));
+
+    let mut other = fixture.state.clone();
+    ids[10..50].iter().for_each(|id| other.open(&id.tenant, &id.customer));
+    assert!(!is_open(&other, &ids[9]));
+    assert!(ids.iter().filter(|id| is_open(&other, id)).count() <= OPEN_PROFILES_PER_SLOT);
+    assert_eq!(other.hash(), fixture.state.hash());
+
+    let due = other.next_due().unwrap().plus_ms(20);
+    assert_eq!(other.due(due).profiles.len(), 21);
+    assert_eq!(other.due(due), fixture.state.due(due));
 }

@@ -171,7 +171,7 @@ impl Fixture {
         assert_eq!(self.run(ShardOp::Escrow { generation: 0, messages: vec![message] }), Outcome::Done);
     }
 
-    fn ann(&self) -> &Profile {
+    fn ann(&self) -> std::borrow::Cow<'_, Profile> {
         self.state.profile(&ann()).unwrap()
     }
 }

@@ -80,8 +80,11 @@ fn a_burst_about_one_large_profile_keeps_a_bounded_number_of_copies() {
     assert!(overlay.can_commit(), "committed copies do not count");
     (0..1_000).for_each(|number| _ = follower.propose(&mut overlay, &leader, put(number)));
     assert!(!overlay.can_commit());
-    assert_eq!(overlay.view(&leader).profile(&ann()), Some(follower.ann()));
-    assert_eq!(overlay.excerpt(&ann()).view(&leader.excerpt(&ann())).profile(&ann()), Some(follower.ann()));
+    assert_eq!(overlay.view(&leader).profile(&ann()).as_deref(), Some(&*follower.ann()));
+    assert_eq!(
+        overlay.excerpt(&ann()).view(&leader.excerpt(&ann())).profile(&ann()).as_deref(),
+        Some(&*follower.ann())
+    );
 }
 
 #[test]
@@ -94,7 +97,7 @@ fn a_reservation_of_a_profile_cap_expires_without_a_tick() {
     assert!(fixture.state.next_due() > Some(fixture.now.plus_ms(HOLD_MS)));
     assert_eq!(refused_offers(reserve(&mut fixture, 2)), [1]);
     fixture.wait(HOLD_MS);
-    let mut shown = fixture.ann().clone();
+    let mut shown = fixture.ann().into_owned();
     shown.hide_expired_reservations(fixture.now);
     assert!(shown.interactions.is_some_and(|history| history.reservations.is_empty() && history.lapsed.len() == 1));
     took(reserve(&mut fixture, 3));

@@ -1,0 +1,27 @@
+//! The compact forms in which a profile keeps its values and its history (docs/adr/0080).
+
+pub mod impressions;
+pub(super) mod runs;
+#[cfg(test)]
+mod tests;
+pub mod values;
+
+use integer_encoding::VarInt;
+
+/// The length of the longest varint of 64 bits, in bytes.
+const VARINT_BYTES_MAX: usize = 10;
+
+/// Appends a number as a varint of Protocol Buffers. bincode's own varint takes 3 bytes from 251, and 5 from 65,536.
+fn write_varint(number: impl VarInt, bytes: &mut Vec<u8>) {
+    let mut buffer = [0; VARINT_BYTES_MAX];
+    let length = number.encode_var(&mut buffer);
+    bytes.extend_from_slice(&buffer[..length]);
+}
+
+/// Reads a varint, and advances `bytes` past it. Returns `None` at the end, and for damaged bytes.
+#[inline]
+fn read_varint<T: VarInt>(bytes: &mut &[u8]) -> Option<T> {
+    let (number, length) = T::decode_var(bytes)?;
+    *bytes = bytes.get(length..)?;
+    Some(number)
+}

@@ -1,0 +1,309 @@
+//! [`Values`]: the attributes of a profile or the columns of a row, in one allocation.
+//!
+//! The bytes are the number of values, and then each value in the order of the symbols. A value starts with a varint whose
+//! lowest four bits are its tag. The other bits are the number of symbols that lie between it and the previous value.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bincode::de::Decoder;
+use bincode::de::read::Reader;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+
+use super::{read_varint, write_varint};
+use crate::codec;
+use crate::keys::Symbol;
+use crate::value::Value;
+
+const TAG_BITS: u32 = 4;
+
+const NULL: u8 = 0;
+const FALSE: u8 = 1;
+const TRUE: u8 = 2;
+/// A number without decimal places, as a signed varint. Each of the next tags stands for one more place.
+const DECIMAL: u8 = 3;
+const LAST_DECIMAL: u8 = DECIMAL + SCALES.len() as u8 - 1;
+/// Any other number, in 8 bytes.
+const FLOAT: u8 = 8;
+/// A length, and that many bytes of UTF-8.
+const TEXT: u8 = 9;
+/// A text such as `2027-01-04`, as the varint of a [`PackedDate`].
+const DATE: u8 = 10;
+/// A length, and the binary encoding of a list or an object.
+const NESTED: u8 = 11;
+
+/// The factors that make a number with 0 to 4 decimal places whole.
+const SCALES: [f64; 5] = [1.0, 10.0, 100.0, 1_000.0, 10_000.0];
+
+/// From this size on, a varint is no shorter than a float.
+const DIGITS_MAX: f64 = (1_u64 << 48) as f64;
+
+/// Values by the symbols of their names. A clone is O(1), and a lookup is O(values).
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Values(Option<Arc<[u8]>>);
+
+/// One value, read in place.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum PackedValue<'a> {
+    /// See [`Value::Null`].
+    Null,
+    /// See [`Value::Bool`].
+    Bool(bool),
+    /// See [`Value::Number`].
+    Number(f64),
+    /// The UTF-8 bytes of a text.
+    Text(&'a [u8]),
+    /// A text that has the form of a date.
+    Date(PackedDate),
+    /// The binary encoding of a list or an object.
+    Nested(&'a [u8]),
+}
+
+/// A text of the form `YYYY-MM-DD`, as a number of days in a calendar whose months all have 31.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct PackedDate(u32);
+
+impl PackedDate {
+    const TEXT_BYTES: usize = "YYYY-MM-DD".len();
+
+    fn parse(text: &str) -> Option<Self> {
+        let &[y1, y2, y3, y4, b'-', m1, m2, b'-', d1, d2] = text.as_bytes() else { return None };
+        let number = |digits: &[u8]| {
+            digits.iter().try_fold(0, |number, digit| Some(number * 10 + char::from(*digit).to_digit(10)?))
+        };
+
+        let year = number(&[y1, y2, y3, y4])?;
+        let month = number(&[m1, m2]).filter(|month| (1..=12).contains(month))?;
+        let day = number(&[d1, d2]).filter(|day| (1..=31).contains(day))?;
+        Some(PackedDate((year * 12 + month - 1) * 31 + day - 1))
+    }
+
+    fn text(self) -> [u8; Self::TEXT_BYTES] {
+        let year = self.0 / 31 / 12;
+        let month = self.0 / 31 % 12 + 1;
+        let day = self.0 % 31 + 1;
+
+        let digit = |number: u32, unit: u32| b'0' + (number / unit % 10) as u8;
+        let [y1, y2, y3, y4] = [1_000, 100, 10, 1].map(|unit| digit(year, unit));
+        [y1, y2, y3, y4, b'-', digit(month, 10), digit(month, 1), b'-', digit(day, 10), digit(day, 1)]
+    }
+}
+
+impl<'a> PackedValue<'a> {
+    /// Returns the value. Damaged bytes give [`Value::Null`].
+    pub fn unpack(self) -> Value {
+        let text = |bytes: &[u8]| str::from_utf8(bytes).map_or(Value::Null, Value::text);
+        match self {
+            PackedValue::Null => Value::Null,
+            PackedValue::Bool(flag) => Value::Bool(flag),
+            PackedValue::Number(number) => Value::Number(number),
+            PackedValue::Text(bytes) => text(bytes),
+            PackedValue::Date(date) => text(&date.text()),
+            PackedValue::Nested(bytes) => codec::decode("a stored value", bytes).unwrap_or_default(),
+        }
+    }
+
+    /// Returns the length of the unpacked value's binary encoding, in bytes. O(1).
+    pub(crate) fn encoded_len(self) -> usize {
+        let of_text = |length: usize| 1 + codec::encoded_len(&length) + length;
+        match self {
+            PackedValue::Null => 1,
+            PackedValue::Bool(_) => 2,
+            PackedValue::Number(_) => 1 + size_of::<f64>(),
+            PackedValue::Text(bytes) => of_text(bytes.len()),
+            PackedValue::Date(_) => of_text(PackedDate::TEXT_BYTES),
+            PackedValue::Nested(bytes) => bytes.len(),
+        }
+    }
+
+    /// Returns the length of a text, in bytes; 0 for any other value.
+    pub(crate) fn text_len(self) -> usize {
+        match self {
+            PackedValue::Text(bytes) => bytes.len(),
+            PackedValue::Date(_) => PackedDate::TEXT_BYTES,
+            PackedValue::Null | PackedValue::Bool(_) | PackedValue::Number(_) | PackedValue::Nested(_) => 0,
+        }
+    }
+
+    #[inline]
+    fn read(tag: u8, bytes: &mut &'a [u8]) -> Option<Self> {
+        let part = |bytes: &mut &'a [u8]| {
+            let length: usize = read_varint(bytes)?;
+            bytes.split_off(..length)
+        };
+        Some(match tag {
+            NULL => PackedValue::Null,
+            FALSE | TRUE => PackedValue::Bool(tag == TRUE),
+            DECIMAL..=LAST_DECIMAL => {
+                let digits: i64 = read_varint(bytes)?;
+                PackedValue::Number(digits as f64 / SCALES[usize::from(tag - DECIMAL)])
+            }
+            FLOAT => PackedValue::Number(f64::from_le_bytes(*bytes.split_off(..size_of::<f64>())?.first_chunk()?)),
+            TEXT => PackedValue::Text(part(bytes)?),
+            DATE => PackedValue::Date(PackedDate(read_varint(bytes)?)),
+            NESTED => PackedValue::Nested(part(bytes)?),
+            _ => return None,
+        })
+    }
+}
+
+/// Returns the tag and the digits of a number, if those give back exactly that number.
+fn as_decimal(number: f64) -> Option<(u8, i64)> {
+    SCALES.into_iter().zip(DECIMAL..).find_map(|(scale, tag)| {
+        let digits = Some(libm::round(number * scale)).filter(|digits| digits.abs() < DIGITS_MAX)? as i64;
+        ((digits as f64 / scale).to_bits() == number.to_bits()).then_some((tag, digits))
+    })
+}
+
+/// Appends a value whose symbol comes after `skipped` unused ones.
+fn write(skipped: u32, value: &Value, bytes: &mut Vec<u8>) {
+    let start = |tag: u8, bytes: &mut Vec<u8>| write_varint(u64::from(skipped) << TAG_BITS | u64::from(tag), bytes);
+    match value {
+        Value::Null => start(NULL, bytes),
+        Value::Bool(flag) => start(if *flag { TRUE } else { FALSE }, bytes),
+        Value::Number(number) => match as_decimal(*number) {
+            Some((tag, digits)) => {
+                start(tag, bytes);
+                write_varint(digits, bytes);
+            }
+            None => {
+                start(FLOAT, bytes);
+                bytes.extend_from_slice(&number.to_le_bytes());
+            }
+        },
+        Value::Text(text) => match PackedDate::parse(text) {
+            Some(date) => {
+                start(DATE, bytes);
+                write_varint(date.0, bytes);
+            }
+            None => {
+                start(TEXT, bytes);
+                write_varint(text.len(), bytes);
+                bytes.extend_from_slice(text.as_bytes());
+            }
+        },
+        Value::List(_) | Value::Map(_) => {
+            start(NESTED, bytes);
+            write_varint(codec::encoded_len(value), bytes);
+            codec::encode_onto(value, bytes);
+        }
+    }
+}
+
+impl Values {
+    /// Packs values that are sorted by their distinct symbols.
+    pub(crate) fn of_sorted(values: &[(Symbol, Value)]) -> Self {
+        if values.is_empty() {
+            return Values(None);
+        }
+
+        let mut bytes = Vec::with_capacity(16 * values.len());
+        write_varint(values.len(), &mut bytes);
+        let mut next = 0;
+        for (symbol, value) in values {
+            write(symbol.0 - next, value, &mut bytes);
+            next = symbol.0.saturating_add(1);
+        }
+        Values(Some(bytes.into()))
+    }
+
+    fn bytes(&self) -> &[u8] {
+        self.0.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the size of the packed values, in bytes.
+    pub fn weight(&self) -> usize {
+        self.bytes().len()
+    }
+
+    /// Returns the number of values. O(1).
+    pub fn len(&self) -> usize {
+        read_varint(&mut self.bytes()).unwrap_or(0)
+    }
+
+    /// Returns true if there are no values.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Returns the values in the order of their symbols, without allocating. Stops at damaged bytes.
+    #[inline]
+    pub fn iter(&self) -> impl Iterator<Item = (Symbol, PackedValue<'_>)> {
+        let mut bytes = self.bytes();
+        read_varint::<usize>(&mut bytes);
+
+        let mut next = 0_u32;
+        std::iter::from_fn(move || {
+            let start: u64 = read_varint(&mut bytes)?;
+            let symbol = next.checked_add(u32::try_from(start >> TAG_BITS).ok()?)?;
+            next = symbol.checked_add(1)?;
+
+            let tag = (start % (1 << TAG_BITS)) as u8;
+            Some((Symbol(symbol), PackedValue::read(tag, &mut bytes)?))
+        })
+    }
+
+    /// Returns the unpacked values in the order of their symbols.
+    pub fn unpacked(&self) -> impl Iterator<Item = (Symbol, Value)> {
+        self.iter().map(|(symbol, value)| (symbol, value.unpack()))
+    }
+
+    /// Returns the symbols, in ascending order.
+    pub fn symbols(&self) -> impl Iterator<Item = Symbol> {
+        self.iter().map(|(symbol, _)| symbol)
+    }
+
+    /// Returns the value of `symbol`.
+    pub fn get(&self, symbol: Symbol) -> Option<Value> {
+        let (found, value) = self.iter().find(|(known, _)| *known >= symbol)?;
+        (found == symbol).then(|| value.unpack())
+    }
+
+    /// Returns these values, and those of `more` whose symbols they lack.
+    #[must_use]
+    pub(crate) fn or(&self, more: &Values) -> Values {
+        more.unpacked().chain(self.unpacked()).collect()
+    }
+
+    /// Returns the values under other symbols.
+    #[must_use]
+    pub(crate) fn renamed(&self, mut rename: impl FnMut(Symbol) -> Symbol) -> Values {
+        self.unpacked().map(|(symbol, value)| (rename(symbol), value)).collect()
+    }
+
+    /// Returns true if the bytes are undamaged: packing their values gives the same bytes. O(size).
+    pub(crate) fn is_sound(&self) -> bool {
+        *self == Values::of_sorted(&Vec::from_iter(self.unpacked()))
+    }
+}
+
+/// If a symbol occurs twice, its last value wins.
+impl FromIterator<(Symbol, Value)> for Values {
+    fn from_iter<I: IntoIterator<Item = (Symbol, Value)>>(values: I) -> Self {
+        let mut sorted = BTreeMap::new();
+        sorted.extend(values);
+        Values::of_sorted(&Vec::from_iter(sorted))
+    }
+}
+
+impl Encode for Values {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.bytes().encode(encoder)
+    }
+}
+
+/// Decoding only copies the bytes, because a shard unpacks its own profiles often. Check other bytes with [`Values::is_sound`].
+impl<C> Decode<C> for Values {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let length = usize::decode(decoder)?;
+        decoder.claim_bytes_read(length)?;
+
+        let bytes = decoder.reader().peek_read(length).ok_or(DecodeError::UnexpectedEnd { additional: length })?;
+        let values = Values((length > 0).then(|| bytes.into()));
+        decoder.reader().consume(length);
+        Ok(values)
+    }
+}
+bincode::impl_borrow_decode!(Values);

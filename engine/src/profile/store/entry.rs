@@ -1,0 +1,209 @@
+//! A profile in a shard's table, either packed into bytes or open (docs/adr/0080).
+//!
+//! Invariant: no result and no stored byte depends on the form, so replicas may differ in it.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+
+use crate::codec;
+use crate::keys::TenantId;
+use crate::limits::PACKED_PROFILE_BYTES_MAX;
+use crate::profile::slots::SlotKey;
+use crate::profile::state::Profile;
+use crate::profile::state::suppression::{hashed_id, parse_hashed_id};
+
+/// The bytes that packing reserves at first. Most packed profiles are smaller.
+const BUFFER_BYTES: usize = 512;
+
+/// A profile with its id.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) struct Entry {
+    /// The number of the tenant in the shard.
+    pub(crate) tenant: u32,
+    /// The customer's id, or a [`hashed_id`] if the profile is a suppression.
+    pub(crate) customer: Box<str>,
+    pub(crate) profile: Profile,
+}
+
+/// An entry as its table holds it. A clone is O(1).
+#[derive(Clone, Debug)]
+pub(crate) enum StoredEntry {
+    /// The binary encoding of the entry.
+    Packed(Arc<[u8]>),
+    Open(Arc<OpenEntry>),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct OpenEntry {
+    entry: Entry,
+    /// True if the entry is in its shard's queue of recently opened entries, which will pack it again.
+    is_queued: bool,
+}
+
+impl Entry {
+    /// Returns the keyed hash of the customer's id.
+    pub(crate) fn digest(&self, key: &SlotKey, tenant: &TenantId) -> u64 {
+        let stored = parse_hashed_id(&self.customer).filter(|_| self.profile.is_suppression());
+        stored.unwrap_or_else(|| key.digest(tenant, &self.customer))
+    }
+}
+
+impl Profile {
+    /// Returns true if the customer has a decision in its outcome window, so that further calls are likely.
+    pub(super) fn is_active(&self) -> bool {
+        !self.offer_facts().propositions().is_empty()
+    }
+
+    /// Returns true if packing the profile is worth its time. A suppression stays open, because its id is a hash.
+    fn is_packable(&self) -> bool {
+        !self.is_suppression() && self.weight() <= PACKED_PROFILE_BYTES_MAX
+    }
+}
+
+impl StoredEntry {
+    /// Returns a new entry. `digest` is the keyed hash of the id `customer`. If it `is_queued`, the caller must add it to the queue.
+    pub(super) fn new(tenant: u32, digest: u64, customer: &str, profile: Profile, is_queued: bool) -> Self {
+        if !is_queued && profile.is_packable() {
+            return StoredEntry::pack(tenant, customer, &profile);
+        }
+
+        let customer = if profile.is_suppression() { hashed_id(digest).into() } else { customer.into() };
+        StoredEntry::Open(Arc::new(OpenEntry { entry: Entry { tenant, customer, profile }, is_queued }))
+    }
+
+    fn pack(tenant: u32, customer: &str, profile: &Profile) -> Self {
+        let mut bytes = Vec::with_capacity(BUFFER_BYTES);
+        codec::encode_onto(&(tenant, customer, profile), &mut bytes);
+
+        let packed = StoredEntry::Packed(bytes.into());
+        debug_assert!(*packed.profile() == *profile, "packing has changed a profile");
+        packed
+    }
+
+    /// Returns the tenant's number and the customer's id in a packed entry, and the bytes of its profile.
+    fn split(mut bytes: &[u8]) -> ((u32, &[u8]), &[u8]) {
+        let id = codec::decode_next(&mut bytes).expect("an entry that was packed here has an id");
+        (id, bytes)
+    }
+
+    /// Returns the tenant's number and the bytes of [`Entry::customer`], without unpacking the profile.
+    pub(super) fn id(&self) -> (u32, &[u8]) {
+        match self {
+            StoredEntry::Packed(bytes) => StoredEntry::split(bytes).0,
+            StoredEntry::Open(open) => (open.entry.tenant, open.entry.customer.as_bytes()),
+        }
+    }
+
+    pub(super) fn tenant(&self) -> u32 {
+        self.id().0
+    }
+
+    /// Returns [`Entry::customer`].
+    pub(super) fn customer(&self) -> &str {
+        str::from_utf8(self.id().1).expect("an id that was packed here is a text")
+    }
+
+    pub(super) fn is_suppression(&self) -> bool {
+        matches!(self, StoredEntry::Open(open) if open.entry.profile.is_suppression())
+    }
+
+    /// Returns the keyed hash of the customer's id.
+    pub(super) fn digest(&self, key: &SlotKey, tenant: &TenantId) -> u64 {
+        match self {
+            StoredEntry::Packed(_) => key.digest(tenant, self.customer()),
+            StoredEntry::Open(open) => open.entry.digest(key, tenant),
+        }
+    }
+
+    /// Returns true if this is the entry of the tenant's `customer`, whose keyed hash is `digest`.
+    pub(super) fn is(&self, tenant: u32, digest: u64, customer: &str) -> bool {
+        if self.is_suppression() {
+            return self.tenant() == tenant && parse_hashed_id(self.customer()) == Some(digest);
+        }
+        self.id() == (tenant, customer.as_bytes())
+    }
+
+    /// Returns the profile. O(1) if the entry is open, and O(size) if it is packed.
+    pub(super) fn profile(&self) -> Cow<'_, Profile> {
+        match self {
+            StoredEntry::Open(open) => Cow::Borrowed(&open.entry.profile),
+            StoredEntry::Packed(bytes) => {
+                let decoded = codec::decode("a profile", StoredEntry::split(bytes).1);
+                let mut profile: Profile = decoded.expect("a profile that was packed here can be unpacked");
+                profile.note_due();
+                Cow::Owned(profile)
+            }
+        }
+    }
+
+    /// Returns the entry. O(1) if it is open, and O(size) if it is packed.
+    pub(super) fn entry(&self) -> Cow<'_, Entry> {
+        match self {
+            StoredEntry::Open(open) => Cow::Borrowed(&open.entry),
+            StoredEntry::Packed(_) => {
+                let profile = self.profile().into_owned();
+                Cow::Owned(Entry { tenant: self.tenant(), customer: self.customer().into(), profile })
+            }
+        }
+    }
+
+    /// Appends the binary encoding of the entry.
+    pub(super) fn encode_onto(&self, bytes: &mut Vec<u8>) {
+        match self {
+            StoredEntry::Packed(packed) => bytes.extend_from_slice(packed),
+            StoredEntry::Open(open) => codec::encode_onto(&open.entry, bytes),
+        }
+    }
+
+    /// Stores a new version of the profile. An entry in the queue stays open only while it is active, so an import leaves none open.
+    pub(super) fn replace(&mut self, digest: u64, customer: &str, profile: Profile) {
+        let tenant = self.tenant();
+
+        match self {
+            StoredEntry::Open(open)
+                if open.entry.profile.is_suppression() == profile.is_suppression()
+                    && (open.is_queued && profile.is_active() || !profile.is_packable()) =>
+            {
+                if let Some(unshared) = Arc::get_mut(open) {
+                    unshared.entry.profile = profile;
+                } else {
+                    let entry = Entry { tenant, customer: open.entry.customer.clone(), profile };
+                    *open = Arc::new(OpenEntry { entry, is_queued: open.is_queued });
+                }
+            }
+            StoredEntry::Open(_) | StoredEntry::Packed(_) => {
+                *self = StoredEntry::new(tenant, digest, customer, profile, false)
+            }
+        }
+    }
+
+    pub(super) fn is_packed(&self) -> bool {
+        matches!(self, StoredEntry::Packed(_))
+    }
+
+    /// Reads one byte of the id's allocation, to bring it into the processor's cache.
+    pub(super) fn first_byte(&self) -> Option<u8> {
+        match self {
+            StoredEntry::Packed(bytes) => bytes.first().copied(),
+            StoredEntry::Open(open) => open.entry.customer.bytes().next(),
+        }
+    }
+
+    /// Opens the entry. The caller must add it to the queue.
+    pub(super) fn open(&mut self) {
+        *self = StoredEntry::Open(Arc::new(OpenEntry { entry: self.entry().into_owned(), is_queued: true }));
+    }
+
+    /// Packs an entry that has left the queue, unless it has become too large.
+    pub(super) fn close(&mut self) {
+        let StoredEntry::Open(open) = self else { return };
+        let Entry { tenant, customer, profile } = &open.entry;
+        if profile.is_packable() {
+            *self = StoredEntry::pack(*tenant, customer, profile);
+        } else if open.is_queued {
+            Arc::make_mut(open).is_queued = false;
+        }
+    }
+}
