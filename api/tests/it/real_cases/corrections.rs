@@ -649,3 +649,48 @@ async fn a_servers_report_replaces_the_details_of_an_imported_order() {
         assert_eq!((metrics["byBrand"].as_array().unwrap().len(), &metrics["ofAcme"]), (1, &json!(0)), "{metrics}");
     }
 }
+
+/// Returns impressions of Ann that have only a time and an offer, a second apart, and not in order.
+fn plain_impressions(count: usize) -> Vec<Value> {
+    let line = |second: usize| {
+        let timestamp = format!("2026-05-31T09:{:02}:{:02}Z", second / 60, second % 60);
+        json!({"customerId": "ann", "timestamp": timestamp, "offerId": "A", "outcome": "impression"})
+    };
+    (0..count).map(|index| line(index * 7 % count)).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_plain_impressions_count_once_through_a_removal_a_merge_and_aging() {
+    let shop = Shop::with_cap(json!({"scope": "global", "limit": 9})).await;
+    let count = async || shop.get("profiles/ann").await["exposures"]["count"].clone();
+    let of_ann = plain_impressions(300);
+    let of_ben = Vec::from_iter(of_ann.iter().map(|line| with(line.clone(), json!({"customerId": "ben"}))));
+    for lines in [&of_ann, &of_ann, &of_ben] {
+        shop.import(json!({"history": lines})).await;
+    }
+    assert_eq!(count().await, 300);
+
+    shop.post("profiles/ann/merge", json!({"from": "ben"})).await;
+    for lines in [&of_ann, &of_ben] {
+        shop.import(json!({"history": lines})).await;
+        assert!(changes(&shop, &deleted(&lines[150])).await);
+    }
+    assert_eq!(count().await, 598);
+
+    // The impressions become totals, and their receipts become hashes.
+    shop.set_quotas(json!({"historySeconds": 86_400})).await;
+    shop.travel_to("2026-06-05T12:00:00Z");
+    assert!(changes(&shop, &of_ann[150]).await);
+    assert_eq!(count().await, 0);
+    assert!(!changes(&shop, &of_ann[151]).await && !changes(&shop, &of_ben[151]).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_quota_counts_plain_impressions_as_large_as_a_merge_can_make_them() {
+    let shop = Shop::with_cap(json!({"scope": "global", "limit": 9})).await;
+    shop.set_quotas(json!({"factBytes": 65_536})).await;
+
+    let body = json!({"history": plain_impressions(1_000)}).to_string();
+    let reply = shop.node.call("POST", "/api/v1/import", &body).await;
+    assert!(reply.json().to_string().contains("factBytes"), "{}", reply.json());
+}

@@ -230,7 +230,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Adds the receipts of a merged profile, whose counts `profile` already includes. A record that both have counts once.
     pub(super) fn merge_receipts(&mut self, profile: &mut Profile, incoming: &Receipts) {
         let mut stale = Stale::default();
-        for (digest, receipt) in incoming.iter() {
+        for (digest, receipt) in incoming.sorted() {
             // Equal lines of two customers are different records, unless they have an identity.
             let is_known = profile.receipts_mut().get(digest, receipt.at()).is_some();
             let is_repeat = is_known && receipt.content.is_some();

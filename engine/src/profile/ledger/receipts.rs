@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec;
+use crate::collections::SortDyn;
 use crate::keys::{CapKey, MetricKey, Micros};
 use crate::profile::command::past::Total;
 use crate::profile::ledger::readings::{Export, Readings};
@@ -14,6 +15,9 @@ use crate::profile::packed::impressions::Impressions;
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{Exposure, OutcomeRecord};
 use crate::time::{HOUR_MS, Timestamp};
+
+/// The size of a plain impression's receipt once it has left its batch, as after a merge, in bytes.
+const INDEXED_BYTES: usize = 56;
 
 /// The content hash and the effects of one imported record, kept to recognize and to undo it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -118,6 +122,10 @@ impl Batch {
         (batch.receipt(seen) == *receipt && plain_digest(seen) == digest).then_some((batch, seen))
     }
 
+    fn receipts(&self) -> impl Iterator<Item = (u64, Receipt)> {
+        self.impressions.iter().map(|seen| (plain_digest(seen), self.receipt(seen)))
+    }
+
     fn key(&self) -> (i64, u32) {
         (self.imported_at.0 / HOUR_MS, self.scope)
     }
@@ -178,13 +186,11 @@ impl Receipts {
         })
     }
 
-    /// Returns all receipts with their digests.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Receipt)> {
-        let plain = self
-            .batches()
-            .iter()
-            .flat_map(|batch| batch.impressions.iter().map(|seen| (plain_digest(seen), batch.receipt(seen))));
-        self.indexed().chain(plain)
+    /// Returns all receipts, in the order of their digests. O(receipts · log).
+    pub(crate) fn sorted(&self) -> Vec<(u64, Receipt)> {
+        let mut all = Vec::from_iter(self.indexed().chain(self.batches().iter().flat_map(Batch::receipts)));
+        all.sort_dyn_by_key(|(digest, _)| *digest);
+        all
     }
 
     /// Returns the receipts that are in no batch, in the order of their digests.
@@ -284,11 +290,22 @@ impl Receipts {
         let old = std::mem::take(self);
         self.take_notes_of(&old);
 
-        for (digest, mut receipt) in old.iter() {
-            if keep(digest, &mut receipt) {
-                self.insert(digest, &receipt);
+        let mut change = |(digest, mut receipt)| keep(digest, &mut receipt).then_some((digest, receipt));
+        let mut kept = Vec::from_iter(old.indexed().filter_map(&mut change));
+        for batch in old.batches() {
+            let changed = Vec::from_iter(batch.receipts().filter_map(&mut change));
+            if changed.iter().cloned().eq(batch.receipts()) {
+                let table = self.table_mut();
+                table.start = table.start.into_iter().chain([batch.imported_at]).min();
+                table.batches.push(batch.clone());
+            } else {
+                kept.extend(changed);
             }
         }
+
+        // In this order, each insertion appends to the index.
+        kept.sort_dyn_by_key(|(digest, _)| *digest);
+        kept.iter().for_each(|(digest, receipt)| self.insert(*digest, receipt));
     }
 
     /// Returns a time before which no record was imported that can still be undone. O(1).
@@ -341,6 +358,11 @@ impl Receipts {
             table.bytes.shrink_to_fit();
             table.batches.shrink_to_fit();
         }
+    }
+
+    /// Returns the bytes that the receipts would take beyond [`Receipts::weight`] if none were in a batch. O(chunks).
+    pub(crate) fn saved_bytes(&self) -> usize {
+        self.batches().iter().map(|batch| batch.impressions.saved_bytes(INDEXED_BYTES)).sum()
     }
 
     /// Returns the size of the receipts in memory, in bytes. O(readings + chunks).

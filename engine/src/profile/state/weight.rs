@@ -18,7 +18,9 @@ use crate::profile::state::merges::{Arrival, LoggedId, MovedOrder};
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::write_times::WriteTime;
-use crate::profile::state::{BucketingId, CapUse, InteractionHistory, Lapsed, PolicyHold, Profile, Reservation};
+use crate::profile::state::{
+    BucketingId, CapUse, Exposure, InteractionHistory, Lapsed, PolicyHold, Profile, Reservation,
+};
 use crate::profile::tallies::experiments::{Opened, Participation};
 use crate::profile::tallies::phases::Side;
 use crate::time::Timestamp;
@@ -81,11 +83,18 @@ impl Profile {
             self.visitor.as_deref().map_or(0, |visitor| size_of_val(visitor) + size_of_val(&*visitor.opt_outs));
         let rows = self.rows.iter().map(|row| size_of_val(row) + row.1.weight()).sum::<usize>();
         let values = self.attributes.weight() + size_of_val(&*self.segments) + rows;
-        size_of::<Profile>() + values + self.fact_weight() + interactions + visitor
+        size_of::<Profile>() + values + self.packed_fact_weight() + interactions + visitor
     }
 
-    /// Returns the bytes that count against the quota `factBytes`. O(groups of metrics + experiments).
+    /// Returns the bytes that count against the quota `factBytes`. O(groups of metrics + experiments + chunks).
+    ///
+    /// Impressions and receipts count as if they were unpacked, because merges, exports and aging must unpack them.
     pub fn fact_weight(&self) -> usize {
+        let of_receipts = self.interactions.as_ref().map_or(0, |history| history.receipts.saved_bytes());
+        self.packed_fact_weight() + self.exposures.saved_bytes(size_of::<Exposure>()) + of_receipts
+    }
+
+    fn packed_fact_weight(&self) -> usize {
         self.exposures.weight() + self.interactions.as_ref().map_or(0, |history| history.fact_weight())
     }
 
@@ -178,7 +187,7 @@ mod tests {
     use crate::profile::ledger::offer_facts::{Implied, OutcomeFact, PropositionFact};
     use crate::profile::state::keyed::Keyed;
     use crate::profile::state::metrics::{Series, Tally};
-    use crate::profile::state::{Exposure, OutcomeRecord, Visitor};
+    use crate::profile::state::{OutcomeRecord, Visitor};
     use crate::profile::tallies::experiments::Conversion;
     use crate::profile::tallies::experiments::Reaction;
 

@@ -83,6 +83,11 @@ impl Impressions {
         size_of_val(&*self.open) + self.sealed.as_ref().map_or(0, |sealed| sealed.weight())
     }
 
+    /// Returns the bytes by which a plain list with `item_bytes` for each impression exceeds the weight. O(chunks).
+    pub(crate) fn saved_bytes(&self, item_bytes: usize) -> usize {
+        (self.len() * item_bytes).saturating_sub(self.weight())
+    }
+
     fn chunks(&self) -> &[Chunk] {
         self.sealed.as_ref().map_or(&[], |sealed| &sealed.chunks)
     }
