@@ -294,7 +294,7 @@ impl Encode for Values {
     }
 }
 
-/// Decoding only copies the bytes, because a shard unpacks its own profiles often. Check other bytes with [`Values::is_sound`].
+/// Decoding only copies the bytes, because a shard unpacks its own profiles often. A restore checks them with `is_sound`.
 impl<C> Decode<C> for Values {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let length = usize::decode(decoder)?;
