@@ -502,7 +502,7 @@ impl Found {
 
     /// Returns the orders that the person's ids keep after an erasure, sorted by hash.
     pub(crate) fn orders_after_erasure(&self) -> Vec<ErasedOrder> {
-        let mut orders = self.history().map(InteractionHistory::orders_after_erasure).unwrap_or_default();
+        let mut orders = self.history().map(|history| history.orders_after_erasure(&self.customer)).unwrap_or_default();
         orders.sort_unstable_by_key(|order| order.hash);
         orders
     }

@@ -31,11 +31,6 @@ use crate::routing::{FailedStep, LeaderClient, repeat, soon};
 use crate::types::error::Error;
 use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS, MOVES_MAX};
 
-/// The reason for refusing a merge of two profiles that do not fit into one.
-const TOO_LARGE: &str = "the merged profile would exceed the quota factBytes, or the limit on attributes, segments, rows, promotion \
-                         codes, experiments, opt-outs or orders from pages; remove data from one of the two profiles first, \
-                         and until then send opt-outs to both ids";
-
 /// Drives merges of profiles from step to step.
 pub(crate) struct Merging {
     pub(crate) leader_client: LeaderClient,
@@ -99,11 +94,10 @@ impl Merging {
         match moved {
             // It came by an earlier merge.
             Err(Error::Moved { into }) if into == *of.target => Ok(Vec::new()),
-            Err(Error::Moved { into }) => Err(Error::Unmergeable(format!(
-                "the profile {:?} was already merged into {:?}; merge that profile instead",
-                of.source.0, into.0
-            ))),
-            Err(Error::Invalid(_)) => Err(Error::Unmergeable(TOO_LARGE.to_owned())),
+            Err(Error::Moved { into }) => {
+                Err(Error::Unmergeable(Unmergeable::AlreadyMerged { from: of.source.clone(), into }))
+            }
+            Err(Error::Invalid(_)) => Err(Error::Unmergeable(Unmergeable::TooLarge)),
             moved => moved,
         }
     }
@@ -315,9 +309,7 @@ impl Handle {
                         }
                         target = into;
                     }
-                    Err(FailedStep::Repeatable(Error::Unmergeable(why))) if why == Unmergeable::Busy.to_string() => {
-                        break;
-                    }
+                    Err(FailedStep::Repeatable(Error::Unmergeable(Unmergeable::Busy))) => break,
                     Err(FailedStep::Repeatable(Error::Unmergeable(_)))
                         if from.is_visitor() && self.end_other_link(tenant, from, &target, call.deadline).await? => {}
                     result => return result,
@@ -587,11 +579,13 @@ impl Handle {
 /// or an erased order is in the way.
 fn still_shares_opt_outs(error: &Error) -> bool {
     match error {
-        Error::Unmergeable(reason) => {
-            reason == TOO_LARGE
-                || *reason == Unmergeable::TooMany.to_string()
-                || Unmergeable::is_about_erased_order(reason)
-        }
+        Error::Unmergeable(reason) => matches!(
+            reason,
+            Unmergeable::TooLarge
+                | Unmergeable::TooMany
+                | Unmergeable::ChangesErasedOrder(_)
+                | Unmergeable::OrderErasedTwice
+        ),
         Error::Unavailable { reason, .. } => *reason == Refusal::MemoryLow.to_string(),
         // A page gets `Invalid` once it has used up its share of the target's links.
         other => matches!(other, Error::QuotaExceeded(_) | Error::Invalid(_)),

@@ -7,6 +7,7 @@ use proffer_engine::catalog::{Refusal, TenantCatalog};
 use proffer_engine::expr::Spender;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::settings::quotas::ShardTable;
+use proffer_engine::profile::apply::merging::Unmergeable;
 use proffer_engine::profile::ledger::contribution::OrderError;
 use proffer_engine::profile::slots::Slot;
 
@@ -108,9 +109,9 @@ pub enum Error {
         /// The customer whose profile now holds the merged data.
         into: CustomerId,
     },
-    /// Two profiles cannot be merged. The text gives the reason.
+    /// Two profiles cannot be merged.
     #[error("{0}")]
-    Unmergeable(String),
+    Unmergeable(Unmergeable),
     /// Applying the command panics, so the command was not written to the log.
     #[error("the call failed because of a bug in Proffer; report it with the node's log")]
     Poisonous,

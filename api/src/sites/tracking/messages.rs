@@ -567,24 +567,18 @@ impl Sender<'_> {
         };
 
         match merged {
-            Some(Error::Unmergeable(reason))
-                if Unmergeable::is_about_erased_order(&reason)
-                    || [Unmergeable::IntoVisitor, Unmergeable::TooMany, Unmergeable::GivenUp]
-                        .iter()
-                        .any(|known| known.to_string() == reason) =>
-            {
-                Err(Problem::invalid("/previousId", format!("cannot be merged: {reason}")))
-            }
-            // These errors name customers.
+            // These two errors name customers.
             Some(Error::Moved { .. }) => {
                 Err(Problem::invalid("/userId", "was merged into another customer; use that customer's id"))
             }
-            Some(Error::Unmergeable(_)) => Err(Problem::invalid(
+            Some(Error::Unmergeable(Unmergeable::AlreadyMerged { .. })) => Err(Problem::invalid(
                 "/previousId",
-                "cannot be merged: it was merged into another customer, or would make the profile of userId too \
-                 large; do not resend the message, but call POST /api/v1/profiles/{customerId}/merge, whose error \
-                 says which, and until then send opt-outs to both ids",
+                "cannot be merged: it was merged into another customer; do not resend the message, but call POST \
+                 /api/v1/profiles/{customerId}/merge, whose error names that customer",
             )),
+            Some(Error::Unmergeable(reason)) => {
+                Err(Problem::invalid("/previousId", format!("cannot be merged: {reason}")))
+            }
             Some(error) => Err(error.into()),
             None => Ok(()),
         }

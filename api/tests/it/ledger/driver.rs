@@ -141,15 +141,15 @@ impl Driver {
                     ledger.refuse(step.entry);
                     continue;
                 }
-                if refusal.contains("was erased") && ledger.brings_refund_of_erased_order(step.entry) {
+                if refusal.contains("was erased") && ledger.may_change_erased_order(step.entry) {
                     ledger.refuse(step.entry);
                     continue;
                 }
                 if !may_fail {
                     differences.push(format!("step {} is refused: {refusal}", step.entry.key));
                 }
-            } else if ledger.loses_refund_of_erased_order(step.entry) {
-                differences.push(format!("step {} has lost the refund of an erased order", step.entry.key));
+            } else if ledger.changes_erased_order(step.entry) {
+                differences.push(format!("step {} has changed the counts of an erased order", step.entry.key));
             }
 
             accepted.extend((!is_void).then_some(*step));

@@ -1,6 +1,6 @@
 //! The law "Person" of docs/adr/0079: all ids of a person act alike, and only an opt-in lifts an opt-out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -337,7 +337,34 @@ async fn a_merge_that_brings_a_new_refund_of_an_erased_order_is_refused_and_shar
 
         // The error's advice works.
         assert_eq!(status(&shop, "DELETE", "profiles/lead", Value::Null).await, 204);
-        assert_eq!(merge(&shop, from, into).await, 200);
+        assert_eq!(totals(&shop).await, before);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_of_two_ids_that_were_each_erased_with_the_same_order_is_refused_and_shares_the_opt_outs() {
+    for (from, into) in [("lead", "ann"), ("ann", "lead"), ("lead", "alias")] {
+        let shop = Shop::open().await;
+        assert_eq!(merge(&shop, "alias", "ann").await, 200);
+        for id in ["ann", "lead"] {
+            order(&shop, id, "1", 100).await;
+        }
+        opt_out(&shop, "lead").await;
+        for id in ["ann", "lead"] {
+            assert_eq!(status(&shop, "DELETE", &format!("profiles/{id}"), Value::Null).await, 204);
+        }
+
+        let path = format!("/api/v1/profiles/{into}/merge");
+        let reply = shop.node.call("POST", &path, &json!({"from": from}).to_string()).await;
+        assert_eq!(reply.status, 409, "{from} into {into}");
+        assert!(reply.json().to_string().contains("the same order for both ids"));
+        for id in [from, into] {
+            assert_eq!(status(&shop, "GET", &format!("profiles/{id}"), Value::Null).await, 404);
+            assert_eq!(names(&shop.recommend(id).await), NOTHING);
+        }
+
+        // An alias has its person's order, which was counted once.
+        assert_eq!(merge(&shop, "alias", "ann").await, 200);
     }
 }
 
@@ -459,10 +486,10 @@ struct Id {
     link: Option<usize>,
     attributes: Map<String, Value>,
     is_opted_out: bool,
-    /// The orders that count no second time under this id.
-    orders: BTreeSet<usize>,
+    /// The orders that count no second time under this id. An erased one has the person for whom it was counted.
+    orders: BTreeMap<usize, Option<usize>>,
     /// The orders of a device's erased user. The next user does not inherit them.
-    erased_orders: BTreeSet<usize>,
+    erased_orders: BTreeMap<usize, Option<usize>>,
     /// The orders that have gone to other profiles through this id's links.
     moved_orders: BTreeSet<usize>,
 }
@@ -495,13 +522,22 @@ impl People {
             return 409;
         }
 
+        if self.has_order_erased_twice(from, target) {
+            self.0[target].is_opted_out |= self.0[from].is_opted_out && !self.is_device(target);
+            self.0[from].is_opted_out |= self.0[target].is_opted_out && !self.is_device(from);
+            return 409;
+        }
+
         let attributes = std::mem::take(&mut self.0[from].attributes);
         self.0[target].attributes.extend(attributes);
         self.0[target].is_opted_out |= self.0[from].is_opted_out;
 
         let orders = std::mem::take(&mut self.0[from].orders);
-        self.0[from].moved_orders.extend(&orders);
-        self.0[target].orders.extend(orders);
+        self.0[from].moved_orders.extend(orders.keys());
+        for (order, buyer) in orders {
+            let known = self.0[target].orders.entry(order).or_default();
+            *known = known.or(buyer);
+        }
         self.0[from].erased_orders.clear();
 
         self.0[from].link = Some(target);
@@ -509,6 +545,14 @@ impl People {
             id.link = Some(target);
         }
         200
+    }
+
+    fn has_order_erased_twice(&self, from: usize, target: usize) -> bool {
+        let Id { orders, erased_orders, .. } = &self.0[target];
+        orders.iter().chain(erased_orders).any(|(order, buyer)| {
+            let other = self.0[from].orders.get(order).copied().flatten();
+            buyer.zip(other).is_some_and(|(buyer, other)| buyer != other)
+        })
     }
 
     fn opt_in(&mut self, id: usize) -> u16 {
@@ -528,6 +572,9 @@ impl People {
 
         let person = self.person(id);
         self.0[person].attributes.clear();
+        for buyer in self.0[person].orders.values_mut() {
+            buyer.get_or_insert(person);
+        }
         for other in 0..self.0.len() {
             let was_linked = self.0[other].link.take_if(|link| *link == person).is_some();
             if was_linked && !self.is_device(other) {
@@ -581,7 +628,8 @@ impl People {
                 let number = other % 2;
                 let has_moved = [id, person].iter().any(|known| self.0[*known].moved_orders.contains(&number));
                 let Id { orders, erased_orders, .. } = &mut self.0[person];
-                let is_new = !has_moved && !erased_orders.contains(&number) && orders.insert(number);
+                let is_new = !has_moved && !erased_orders.contains_key(&number) && !orders.contains_key(&number);
+                orders.extend(is_new.then_some((number, None)));
                 self.0[id].moved_orders.extend((id != person).then_some(number));
 
                 eprintln!("order {number} of {name}");

@@ -478,6 +478,6 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         Refusal::Moved { into } => Error::Moved { into: into.clone() },
         Refusal::Forwarded { slot } => Error::Forwarded { slot: *slot },
         Refusal::Order(why) => Error::Order(*why),
-        Refusal::Unmergeable(why) => Error::Unmergeable(why.to_string()),
+        Refusal::Unmergeable(why) => Error::Unmergeable(why.clone()),
     }
 }

@@ -135,7 +135,8 @@ impl<L: StateReader> Draft<'_, L> {
     /// Replaces a profile with a suppression of its opt-outs and orders, and gives back the units that it holds.
     pub(crate) fn erase(&mut self, id: ProfileId) {
         let profile = self.open_profile(&id);
-        let orders = profile.interactions.as_ref().map(|history| history.orders_after_erasure()).unwrap_or_default();
+        let history = profile.interactions.as_ref();
+        let orders = history.map(|history| history.orders_after_erasure(&id.customer)).unwrap_or_default();
         let suppression = profile.to_suppression(&orders);
         if let Some(mut interactions) = profile.interactions {
             interactions.give_back(self, |_| true);

@@ -34,7 +34,7 @@ use crate::profile::tallies::experiments::{Experiments, Heard};
 use crate::time::Timestamp;
 
 /// The reason why two profiles cannot be merged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum Unmergeable {
     /// The source and the target are the same profile.
     #[error("a profile cannot be merged into itself; send two different customer ids")]
@@ -54,13 +54,36 @@ pub enum Unmergeable {
     /// The source is a customer, and the target is a visitor. The next sign-in on that device would merge two customers.
     #[error("a customer cannot be merged into a visitor; merge in the other direction")]
     IntoVisitor,
-    /// The profile on this side has a refund of an order that was erased with the other one.
+    /// The profile on this side has a new refund of an order that was erased with the other one, or a server's report
+    /// of an erased order that only pages had reported.
     #[error(
-        "the {0} profile has a refund of an order that was erased with the other profile, and the counts of an erased \
-         order are final; if both ids are the person who asked for the erasure, delete the {0} profile too; the reports \
-         keep what they have counted for each id"
+        "the {0} profile has a refund or a server's report of an order that was erased with the other profile, and \
+         the counts of an erased order are final; if both ids are the person who asked for the erasure, delete the \
+         {0} profile too instead of merging; the reports keep what they have counted for each id"
     )]
-    RefundOfErasedOrder(MergeSide),
+    ChangesErasedOrder(MergeSide),
+    /// The reports have counted an order for each of the two ids, and each was erased since.
+    #[error(
+        "the reports have counted the same order for both ids, and it was erased with each of them; the counts of an \
+         erased order are final, so the ids stay two customers until the order expires (historySeconds); send \
+         opt-outs to both ids"
+    )]
+    OrderErasedTwice,
+    /// The two profiles do not fit into one.
+    #[error(
+        "the merged profile would exceed the quota factBytes, or the limit on attributes, segments, rows, promotion \
+         codes, experiments, opt-outs or orders from pages; remove data from one of the two profiles first, and \
+         until then send opt-outs to both ids"
+    )]
+    TooLarge,
+    /// The source is an alias of a third customer.
+    #[error("the profile {:?} was already merged into {:?}; merge that profile instead", from.0, into.0)]
+    AlreadyMerged {
+        /// The source of the refused merge.
+        from: CustomerId,
+        /// The customer that the source was merged into.
+        into: CustomerId,
+    },
 }
 
 /// One of the two profiles of a merge.
@@ -72,15 +95,6 @@ pub enum MergeSide {
     /// The profile that remains.
     #[error("target")]
     Target,
-}
-
-impl Unmergeable {
-    /// Returns true if `message` is the text of [`Unmergeable::RefundOfErasedOrder`].
-    pub fn is_about_erased_order(message: &str) -> bool {
-        [MergeSide::Source, MergeSide::Target]
-            .into_iter()
-            .any(|side| Unmergeable::RefundOfErasedOrder(side).to_string() == message)
-    }
 }
 
 /// An unfinished merge, as a shard's leader sees it.
@@ -382,6 +396,9 @@ impl<L: StateReader> Draft<'_, L> {
         if self.trust != Trust::Key && profile.interactions.get_or_insert_default().exceeds_page_orders_with(&orders) {
             return Err(Refusal::ProfileTooLarge);
         }
+        if let Some((target, source)) = profile.interactions.as_ref().zip(other.interactions.as_ref()) {
+            target.check_erased_orders(source).map_err(Refusal::Unmergeable)?;
+        }
 
         let sides = [&*profile, &other].map(Profile::unnamed_outcomes);
         let uplift = profile.take_in(other, key_scope(&from))?;
@@ -389,13 +406,6 @@ impl<L: StateReader> Draft<'_, L> {
         names.check_bytes(profile)?;
         let fresh = names.fresh();
         profile.prune_buckets(self.now());
-
-        let history = profile.interactions.get_or_insert_default();
-        for (side, orders) in [(MergeSide::Source, &orders), (MergeSide::Target, &history.orders)] {
-            if history.has_refund_of_erased_order(orders.iter()) {
-                return Err(Refusal::Unmergeable(Unmergeable::RefundOfErasedOrder(side)));
-            }
-        }
 
         for (id, terms) in &transfer.accounts {
             if self.account(*id).is_none() && id.ordinal >= self.reader().closed_below(id.tenant, id.cap) {

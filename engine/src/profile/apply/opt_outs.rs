@@ -82,8 +82,9 @@ impl ShardState {
             let Some(history) = &entry.profile.interactions else { continue };
             for alias in entry.profile.aliases() {
                 let alias = self.id_of(entry.tenant, &alias.0);
-                if is_erased(&alias) || is_erased(&self.id_of(entry.tenant, &entry.customer)) {
-                    found.push((alias, history.opt_outs.clone(), history.orders_after_erasure()));
+                let person = self.id_of(entry.tenant, &entry.customer);
+                if is_erased(&alias) || is_erased(&person) {
+                    found.push((alias, history.opt_outs.clone(), history.orders_after_erasure(&person.customer)));
                 }
             }
         }

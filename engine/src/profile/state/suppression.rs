@@ -9,8 +9,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec::encode;
 use crate::collections::SortDyn;
-use crate::keys::OptOut;
+use crate::keys::{CustomerId, OptOut};
 use crate::limits::ERASED_ORDERS_PER_PROFILE;
+use crate::profile::apply::merging::{MergeSide, Unmergeable};
 use crate::profile::command::trust::Trust;
 use crate::profile::ledger::contribution::{OrderError, contribution};
 use crate::profile::ledger::facts::{Fact, Order, OrderFacts};
@@ -22,6 +23,9 @@ const HASHED_PREFIX: &str = "erased:";
 
 /// The hash of the refunds of an order that has none.
 const NO_REFUNDS: u32 = 0;
+
+/// The buyer of an erased redemption. Each redemption was a discount of its own, so none is the copy of another.
+const NO_BUYER: u32 = 0;
 
 /// Returns the text that replaces an erased id in a shard, and in an export of opt-outs.
 pub(crate) fn hashed_id(digest: u64) -> String {
@@ -44,6 +48,9 @@ pub struct ErasedOrder {
     pub until: Timestamp,
     /// A hash of the order's refunds, salted with the erased `orderId`.
     pub(crate) refunds: u32,
+    /// A hash of the customer id under which the order was counted, salted in the same way. Heirs get the same value, so
+    /// two values mean that the order was counted twice. All redemptions have the same value.
+    pub(crate) buyer: u32,
     pub(crate) kind: ErasedKind,
     /// The other ids that get this hash.
     pub heirs: Heirs,
@@ -96,21 +103,51 @@ impl InteractionHistory {
         if order.is_refund() || is_more_trusted { Err(OrderError::Erased) } else { Ok(true) }
     }
 
-    /// Returns the erased order that reports have counted in place of `order`, which a merge has brought. Pages cannot
-    /// displace a server's order in this way, and each redemption was a discount of its own.
-    pub(crate) fn erased_copy_of(&self, order: &OrderFacts) -> Option<ErasedOrder> {
-        let erased = *self.erased(order.hash).filter(|erased| erased.kind == ErasedKind::Counted)?;
-        let is_outranked = erased.heirs == Heirs::NoDevices && order.balance().is_confirmed();
-        (!is_outranked && !order.is_redemption()).then_some(erased)
+    /// Returns the erased order with this hash, if reports have counted it for an offer.
+    fn counted_erased(&self, hash: u64) -> Option<&ErasedOrder> {
+        self.erased(hash).filter(|erased| erased.kind == ErasedKind::Counted)
     }
 
-    /// Returns true if one of `orders`, which a merge unites with this history, would bring a new refund for an erased order.
-    pub(crate) fn has_refund_of_erased_order(&self, mut orders: impl Iterator<Item = OrderFacts>) -> bool {
-        let is_new = |order: OrderFacts| {
-            let refunds = hash_of_refunds(&order);
-            refunds != NO_REFUNDS && self.erased_copy_of(&order).is_some_and(|erased| erased.refunds != refunds)
+    /// Returns the erased order that reports have counted in place of `order`, which a merge has brought. Each
+    /// redemption was a discount of its own, and has no copy.
+    pub(crate) fn erased_copy_of(&self, order: &OrderFacts) -> Option<&ErasedOrder> {
+        self.counted_erased(order.hash).filter(|_| !order.is_redemption())
+    }
+
+    /// Checks that the merge of `source` into this history can leave the counts of all erased orders as they are.
+    ///
+    /// # Errors
+    /// The merged customer would have an order that is counted twice, or a refund that is not counted.
+    pub(crate) fn check_erased_orders(&self, source: &InteractionHistory) -> Result<(), Unmergeable> {
+        let is_counted_twice = |own: &ErasedOrder| {
+            let other = source.counted_erased(own.hash);
+            own.kind == ErasedKind::Counted && other.is_some_and(|other| other.buyer != own.buyer)
         };
-        !self.merges.erased_orders().is_empty() && orders.any(is_new)
+        if self.merges.erased_orders().iter().any(is_counted_twice) {
+            return Err(Unmergeable::OrderErasedTwice);
+        }
+
+        self.check_copies(source, MergeSide::Source)?;
+        source.check_copies(self, MergeSide::Target)
+    }
+
+    /// Checks that each order of `other` that is a copy of an erased order adds nothing to it.
+    fn check_copies(&self, other: &InteractionHistory, side: MergeSide) -> Result<(), Unmergeable> {
+        if self.merges.erased_orders().is_empty() {
+            return Ok(());
+        }
+
+        for order in other.orders.iter() {
+            let Some(erased) = self.erased_copy_of(&order) else { continue };
+            let refunds = hash_of_refunds(&order);
+            let has_new_refund = refunds != NO_REFUNDS && refunds != erased.refunds;
+            // A page can invent an order, so its count must not replace a server's.
+            let is_more_trusted = erased.heirs == Heirs::NoDevices && order.balance().is_confirmed();
+            if has_new_refund || is_more_trusted {
+                return Err(Unmergeable::ChangesErasedOrder(side));
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether the redemption with this hash was refunded before its erasure; `None` if none was erased.
@@ -118,10 +155,10 @@ impl InteractionHistory {
         self.erased(hash).filter(|order| now < order.until).map(|order| order.kind == ErasedKind::Undone)
     }
 
-    /// Returns the orders that the person's ids keep after an erasure. O(facts).
-    pub fn orders_after_erasure(&self) -> Vec<ErasedOrder> {
+    /// Returns the orders that the ids of `person`, who has this history, keep after an erasure. O(facts).
+    pub fn orders_after_erasure(&self, person: &CustomerId) -> Vec<ErasedOrder> {
         let reported = self.orders.iter().filter(|order| !order.id.is_empty() && order.reports().next().is_some());
-        let own = reported.filter_map(|order| ErasedOrder::of(&order));
+        let own = reported.filter_map(|order| ErasedOrder::of(&order, person));
         own.chain(self.merges.erased_orders().iter().copied()).collect()
     }
 
@@ -130,7 +167,9 @@ impl InteractionHistory {
         self.merges.change(|known| {
             let orders = &mut known.erased_orders;
             orders.extend(more);
-            orders.sort_dyn_by_key(|order| (order.hash, order.kind, order.heirs, Reverse(order.until), order.refunds));
+            orders.sort_dyn_by_key(|order| {
+                (order.hash, order.kind, order.heirs, Reverse(order.until), order.refunds, order.buyer)
+            });
             orders.dedup_by_key(|order| order.hash);
 
             if orders.len() > ERASED_ORDERS_PER_PROFILE {
@@ -160,7 +199,7 @@ fn hash_of_refunds(order: &OrderFacts) -> u32 {
 
 impl ErasedOrder {
     /// Returns what remains of an order; `None` if nothing must remain.
-    fn of(order: &OrderFacts) -> Option<Self> {
+    fn of(order: &OrderFacts, person: &CustomerId) -> Option<Self> {
         let lines = contribution(order).lines;
         let heirs = if order.balance().is_confirmed() { Heirs::All } else { Heirs::NoDevices };
         let kind = match (order.is_redemption() && order.is_undone(), lines.is_empty(), heirs) {
@@ -170,7 +209,8 @@ impl ErasedOrder {
             // A page may have invented the order, which must not stand in the way of the real one.
             (false, true, Heirs::NoDevices | Heirs::Nobody) => return None,
         };
-        Some(ErasedOrder { hash: order.hash, until: order.until, refunds: hash_of_refunds(order), kind, heirs })
+        let buyer = if order.is_redemption() { NO_BUYER } else { xxh3_64(&encode(&(&order.id, person))) as u32 };
+        Some(ErasedOrder { hash: order.hash, until: order.until, refunds: hash_of_refunds(order), buyer, kind, heirs })
     }
 
     /// Returns the entry as a linked device keeps it; `None` if a device does not get it.

@@ -623,8 +623,14 @@ fn a_profile_beyond_every_reserve_takes_an_opt_out_and_does_not_grow() {
 #[test]
 fn a_profile_with_too_many_orders_still_takes_reserved_orders_and_early_refunds() {
     let until = NOW.plus_ms(DAY_MS);
-    let erased =
-        (1..16_384).map(|hash| ErasedOrder { hash, until, refunds: 0, kind: ErasedKind::Counted, heirs: Heirs::All });
+    let erased = (1..16_384).map(|hash| ErasedOrder {
+        hash,
+        until,
+        refunds: 0,
+        buyer: 0,
+        kind: ErasedKind::Counted,
+        heirs: Heirs::All,
+    });
     let mut state = ShardState::new();
     state.put_profile(&ann(), Profile::suppression(&[], &Vec::from_iter(erased)));
 

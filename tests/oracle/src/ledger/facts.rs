@@ -77,6 +77,8 @@ pub enum Trace {
     Order(Key),
     /// An order that has converted an offer.
     Conversion(Key),
+    /// The person for whom the reports have counted such an order.
+    Buyer(Key, Customer),
     /// A refund that was not imported.
     Refund(Key),
     /// An order's use of an offer's code.

@@ -69,14 +69,27 @@ impl Ledger {
         refunds.collect()
     }
 
-    /// Returns true if the entry is a merge that brings a refund of an erased order. The product may refuse it.
-    pub fn brings_refund_of_erased_order(&self, entry: Entry) -> bool {
-        !self.refunds_of_erased_orders(entry).is_empty()
+    /// Returns true if the entry merges two persons for each of whom the same order was counted, and then erased.
+    fn doubles_erased_order(&self, merge: Entry) -> bool {
+        let Fact::Merge { from } = merge.fact else { return false };
+        let buyers = |id| {
+            self.entries_of(id).filter_map(|entry| match entry.fact {
+                Fact::Erased(Trace::Buyer(order, buyer)) => Some((order, buyer)),
+                _ => None,
+            })
+        };
+        buyers(from).any(|own| buyers(merge.customer).any(|other| own.0 == other.0 && own.1 != other.1))
     }
 
-    /// Returns true if the entry is a merge that would lose such a refund. The product must refuse it.
-    pub fn loses_refund_of_erased_order(&self, entry: Entry) -> bool {
-        self.refunds_of_erased_orders(entry).contains(&false)
+    /// Returns true if the entry is a merge that the product may refuse because of an erased order.
+    pub fn may_change_erased_order(&self, entry: Entry) -> bool {
+        self.doubles_erased_order(entry) || !self.refunds_of_erased_orders(entry).is_empty()
+    }
+
+    /// Returns true if the entry is a merge that would count an erased order twice, or lose a refund of one.
+    /// The product must refuse it.
+    pub fn changes_erased_order(&self, entry: Entry) -> bool {
+        self.doubles_erased_order(entry) || self.refunds_of_erased_orders(entry).contains(&false)
     }
 
     /// Unites two persons. An order that has converted before an erasure does not count again.
@@ -167,7 +180,9 @@ impl Ledger {
         });
         let mut traces = Vec::from_iter(traces);
         let orders = Person::new(self.entries_of(customer)).live().orders();
-        traces.extend(orders.iter().filter(|order| order.earner().is_some()).map(|order| Trace::Conversion(order.id)));
+        for order in orders.iter().filter(|order| order.earner().is_some()) {
+            traces.extend([Trace::Conversion(order.id), Trace::Buyer(order.id, self.resolve(customer))]);
+        }
         traces
     }
 

@@ -119,12 +119,12 @@ pub(super) async fn write(
         let merged = join_all(aliases.iter().map(|alias| alias.merge(ctx))).await;
         failure = failure.or(merged.into_iter().find_map(Result::err));
     }
-    failure.map_or(Ok(records + planned.empty_lines), |error| Err(error.into()))
+    failure.map_or(Ok(records + planned.empty_lines), Err)
 }
 
 impl Alias {
     /// Merges the id into its customer, unless this tenant knows something later about either.
-    async fn merge(&self, ctx: &RequestContext) -> Result<(), Error> {
+    async fn merge(&self, ctx: &RequestContext) -> Result<(), Problem> {
         let handle = ctx.handle();
         let call = Call::until(ctx.deadline);
         for id in [&self.id, &self.customer] {
@@ -143,11 +143,11 @@ impl Alias {
         }
 
         match handle.merge_profiles(ctx.tenant(), &self.customer, &self.id, call).await {
-            Err(Error::Unmergeable(reason)) => Err(Error::Unmergeable(format!(
-                "the records were written, but not the alias in line {}: {reason}",
-                self.line
-            ))),
-            merged => merged,
+            Err(Error::Unmergeable(reason)) => {
+                let message = format!("the records were written, but not the alias in line {}: {reason}", self.line);
+                Err(Problem::Conflict { message, faults: Vec::new() })
+            }
+            merged => Ok(merged?),
         }
     }
 }

@@ -369,10 +369,14 @@ async fn an_erased_order_of_a_page_never_hides_a_servers_report() {
     let refused = shop.as_server(&[order("visitor:web:eve", "eve", 70)]).await;
     assert!(refused[0].contains("was erased"), "{refused:?}");
 
+    assert_eq!(shop.as_server(&[order("bob", "eve", 70)]).await, ALL_ACCEPTED);
+    let merged = shop.node.call("POST", "/api/v1/profiles/bob/merge", r#"{"from": "visitor:web:eve"}"#).await;
+    assert_eq!(merged.status, 409, "a merge cannot bring that report either");
+
     let real = json!({"customerId": "visitor:web:eve", "offerId": "Bike", "outcome": "conversion", "orderId": "next",
         "conversionValue": 50, "idempotencyKey": "1"});
     shop.node.ok("POST", "/api/v1/respond", &real.to_string()).await;
-    assert_eq!(shop.rows("groupBy=source", &SUMS).await, json!([["server", 1, 0, 50], ["anonymous", 1, 0, 80]]));
+    assert_eq!(shop.rows("groupBy=source", &SUMS).await, json!([["server", 2, 0, 120], ["anonymous", 1, 0, 80]]));
 }
 
 #[tokio::test(start_paused = true)]

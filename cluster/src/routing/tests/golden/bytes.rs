@@ -141,7 +141,7 @@ expired 010b
 unknown 010c
 poisonous 0110
 moved 010e0164
-unmergeable 010f026e6f
+unmergeable 010f02
 quota exceeded 010602
 over budget 01070172026e6f
 answer too large 0111

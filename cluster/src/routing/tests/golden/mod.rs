@@ -28,6 +28,7 @@ use proffer_engine::level::Level;
 use proffer_engine::model::rule::RuleType;
 use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::apply::erasures::Erasure;
+use proffer_engine::profile::apply::merging::Unmergeable;
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::command::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::command::measuring::EventRequest;
@@ -508,7 +509,7 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         Err(Error::Unknown),
         Err(Error::Poisonous),
         Err(Error::Moved { into: customer("d") }),
-        Err(Error::Unmergeable(why())),
+        Err(Error::Unmergeable(Unmergeable::TooMany)),
         Err(Error::QuotaExceeded(ShardTable::Names)),
         Err(Error::OverBudget { rule: "r".to_owned(), message: why() }),
         Err(Error::AnswerTooLarge),

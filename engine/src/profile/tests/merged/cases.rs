@@ -342,6 +342,7 @@ fn ticks_drop_the_hashes_of_erased_orders_and_keep_the_opt_outs() {
         hash: days.into(),
         until: START.plus_ms(i64::from(days) * DAY_MS),
         refunds: 0,
+        buyer: 0,
         kind: ErasedKind::Counted,
         heirs: Heirs::All,
     });
