@@ -369,6 +369,27 @@ async fn a_merge_of_two_ids_that_were_each_erased_with_the_same_order_is_refused
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_erased_id_that_was_merged_and_unlinked_counts_its_order_and_its_redemption_once() {
+    for id in ["lead", "visitor:web:tablet"] {
+        let shop = Shop::with_cap(json!({"scope": "global", "limit": 9, "countOn": "redemption"})).await;
+        shop.post("code-pools", json!({"name": "P", "offerId": "A", "kind": "shared", "code": "SAVE"})).await;
+        let checkout = json!({"customerId": id, "code": "SAVE", "cartId": "2", "orderId": "2"});
+        order(&shop, id, "1", 100).await;
+        assert_eq!(shop.post("redemptions/redeem", checkout.clone()).await["valid"], true);
+        let before = totals(&shop).await;
+
+        assert_eq!(status(&shop, "DELETE", &format!("profiles/{id}"), Value::Null).await, 204);
+        assert_eq!(merge(&shop, id, "ann").await, 200);
+        assert_eq!(status(&shop, "DELETE", &format!("profiles/{id}/alias"), Value::Null).await, 204);
+
+        let answer = try_order(&shop, id, "1", 100).await;
+        assert!(answer["repeat"] == true || is_refused_as_moved(&answer), "{id}: {answer}");
+        status(&shop, "POST", "redemptions/redeem", checkout).await;
+        assert_eq!(totals(&shop).await, before, "{id}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_merge_repeats_no_refund_that_the_erased_order_had() {
     for refunds in [&[][..], &[20, 10]] {
         let shop = Shop::open().await;

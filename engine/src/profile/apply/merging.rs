@@ -17,7 +17,8 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
-use crate::profile::ledger::facts::{Order, OrderFacts, UnitState};
+use crate::profile::ledger::fact_set::FactSet;
+use crate::profile::ledger::facts::{Order, UnitState};
 use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::packed::values::Values;
 use crate::profile::records::RecordBody;
@@ -95,6 +96,15 @@ pub enum MergeSide {
     /// The profile that remains.
     #[error("target")]
     Target,
+}
+
+/// Returns the hash and the expiry of each order that a merge takes from its source, including the erased ones.
+/// The erased orders of a device's earlier user go to nobody.
+fn moving_orders(orders: &FactSet, erased: &[ErasedOrder]) -> impl Iterator<Item = (u64, Timestamp)> {
+    let stored = orders.iter().filter(|order| !order.id.is_empty());
+    let erased = erased.iter().filter(|order| order.heirs != Heirs::Nobody);
+    let of_stored = stored.map(|order| (Order::hash_of(&order.id, None), order.until));
+    of_stored.chain(erased.map(|order| (order.hash, order.until)))
 }
 
 /// An unfinished merge, as a shard's leader sees it.
@@ -400,6 +410,7 @@ impl<L: StateReader> Draft<'_, L> {
             target.check_erased_orders(source).map_err(Refusal::Unmergeable)?;
         }
 
+        let returned: BTreeSet<u64> = moving_orders(&orders, other.erased_orders()).map(|(hash, _)| hash).collect();
         let sides = [&*profile, &other].map(Profile::unnamed_outcomes);
         let uplift = profile.take_in(other, key_scope(&from))?;
         self.tally(&merge.tenant, uplift.into_iter().map(TallyUpdate::Contribution));
@@ -430,10 +441,7 @@ impl<L: StateReader> Draft<'_, L> {
             let inherited = transfer.arrivals.iter().filter(|arrival| arrival.from != merge.customer);
             known.arrivals.extend(inherited.map(|arrival| Arrival { via: Some(merge.merge), ..arrival.clone() }));
             known.former_ids.extend(transfer.former_ids.iter().chain([&own]));
-            if !known.moved_orders.is_empty() {
-                let returned: BTreeSet<u64> = orders.iter().map(|order| Order::hash_of(&order.id, None)).collect();
-                known.moved_orders.retain(|order| !returned.contains(&order.hash));
-            }
+            known.moved_orders.retain(|order| !returned.contains(&order.hash));
         });
         if profile.merges().is_some_and(Merges::is_over_limit) {
             return Err(Refusal::Unmergeable(Unmergeable::TooMany));
@@ -465,11 +473,9 @@ impl<L: StateReader> Draft<'_, L> {
         let until = if is_device { now.plus_ms(MERGED_MS) } else { Timestamp::FOREVER };
         let InteractionHistory { mut merges, opt_outs, orders, .. } = *history;
         if let Some(person) = merges.away().map(|away| self.digest_of_person(&id.tenant, &away.into)) {
-            // The hashes of an earlier user's erased orders end here.
+            let moved = Vec::from_iter(moving_orders(&orders, merges.erased_orders()));
             merges.change(|known| known.erased_orders.clear());
-            let moved =
-                |order: OrderFacts| MovedOrder { hash: Order::hash_of(&order.id, None), until: order.until, person };
-            merges.add_moved_orders(orders.iter().filter(|order| !order.id.is_empty()).map(moved));
+            merges.add_moved_orders(moved.into_iter().map(|(hash, until)| MovedOrder { hash, until, person }));
         }
 
         let leaving = Leaving::Gone(until, opt_outs);

@@ -28,6 +28,15 @@ impl Profile {
         may_follow: bool,
     ) -> Result<(), Refusal> {
         let moved = self.merges().and_then(|merges| merges.moved_order(order_id));
+        self.refuse_moved(moved, (tenant, secret), may_follow)
+    }
+
+    fn refuse_moved(
+        &self,
+        moved: Option<&MovedOrder>,
+        (tenant, secret): (&TenantId, &SlotKey),
+        may_follow: bool,
+    ) -> Result<(), Refusal> {
         let Some(moved) = moved else { return Ok(()) };
 
         let last_person = self.away().map(|away| &away.into);
@@ -45,7 +54,9 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Like [`Profile::check_order_is_own`], for a live call. Only a server may reach the id's earlier user.
     pub(crate) fn check_order_is_own(&self, id: &ProfileId, profile: &Profile, order: &Order) -> Result<(), Refusal> {
-        profile.check_order_is_own(&order.id, (&id.tenant, &self.reader().share().key), self.trust == Trust::Key)
+        let find = |merges| Merges::moved_order(merges, &order.id).or_else(|| merges.moved_by_hash(order.hash));
+        let moved = profile.merges().and_then(find);
+        profile.refuse_moved(moved, (&id.tenant, &self.reader().share().key), self.trust == Trust::Key)
     }
 
     /// Drops the orders that the id's person has, because that person is erased. Their suppression takes over.
