@@ -112,7 +112,8 @@ pub(super) async fn pass(
             let view = app.handle.tenant_of_site(SiteName::Key, &key);
             let found = view.and_then(|view| Some((Arc::clone(view.catalog.site(&key)?), view)));
             let unknown = Problem::Unauthenticated(
-                "the write key is unknown; use a valid API key on a server, or the site's siteKey in a page",
+                "the write key is unknown; use a valid API key on a server, or the site's siteKey in a page, and send \
+                 it as writeKey or as the user name of Basic authentication",
             );
             let (site, view) = found.ok_or(unknown)?;
             enter(app, Endpoint::Tracking(action), (view, site), received, origin).await
