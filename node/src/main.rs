@@ -13,8 +13,9 @@ use proffer_node::log;
 #[cfg(feature = "otel")]
 use proffer_node::spans;
 
+/// jemalloc's own threads return free memory to the system, also while the node is idle (docs/adr/0080).
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 #[tokio::main]
 async fn main() -> ExitCode {

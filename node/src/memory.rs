@@ -12,21 +12,11 @@ use crate::limits::MEMORY_POLL;
 pub(crate) async fn watch(handle: Handle, limit: Option<u64>) {
     let Some(limit) = limit.or_else(system_limit) else { return };
     loop {
-        return_free_pages();
         if let Some(used) = bytes_in("/proc/self/status", "VmRSS:") {
             handle.memory().set(used, limit);
         }
         tokio::time::sleep(MEMORY_POLL).await;
     }
-}
-
-/// Makes the allocator return its free pages to the system.
-///
-/// mimalloc returns a page a second after it was freed, but checks for that only when it frees another page. So a node that
-/// is idle after an import would keep all pages of that import. Freeing a block that has a page of its own runs the check.
-fn return_free_pages() {
-    const OWN_PAGE_BYTES: usize = 1 << 20;
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(OWN_PAGE_BYTES)));
 }
 
 fn system_limit() -> Option<u64> {
