@@ -10,7 +10,7 @@ use crate::catalog::command::{self, MetaOutcome};
 use crate::catalog::state::MetaState;
 use crate::decision_log::ShardLog;
 use crate::ports::BoxFuture;
-use crate::ports::propose::{Captured, Gone, InstallError, Machine, Pieces, ReplayTime, Replicated};
+use crate::ports::propose::{Captured, Gone, InstallError, Machine, Pieces, ReplayTime, Replicated, StoredPieces};
 use crate::types::shard_command;
 
 /// The replicated state of a group.
@@ -21,14 +21,14 @@ pub(crate) trait GroupState: Captured + Sized + 'static {
     type Outcome: Send;
 
     /// Decodes the state from the pieces of a snapshot.
-    fn decode(pieces: Vec<Vec<u8>>) -> Result<Self, String>;
+    fn decode(pieces: &mut dyn Iterator<Item = Vec<u8>>) -> Result<Self, String>;
 }
 
 impl GroupState for ShardState {
     type Command = shard_command::Command;
     type Outcome = Outcome;
 
-    fn decode(pieces: Vec<Vec<u8>>) -> Result<Self, String> {
+    fn decode(pieces: &mut dyn Iterator<Item = Vec<u8>>) -> Result<Self, String> {
         Self::decode_chunks(pieces).map_err(|error| error.to_string())
     }
 }
@@ -43,8 +43,8 @@ impl GroupState for MetaState {
     type Command = command::Command;
     type Outcome = MetaOutcome;
 
-    fn decode(pieces: Vec<Vec<u8>>) -> Result<Self, String> {
-        Self::decode_chunks(pieces.into_iter()).map_err(|error| error.to_string())
+    fn decode(pieces: &mut dyn Iterator<Item = Vec<u8>>) -> Result<Self, String> {
+        Self::decode_chunks(pieces).map_err(|error| error.to_string())
     }
 }
 
@@ -105,9 +105,9 @@ impl<S: GroupState, M: Message> Replicated<S::Command, S::Outcome> for LogAdapte
         Box::pin(async move { Ok(Box::new(self.ask(LogMsg::Share).await?) as Pieces) })
     }
 
-    fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>> {
+    fn install(&self, position: Position, pieces: StoredPieces) -> BoxFuture<'_, Result<(), InstallError>> {
         Box::pin(async move {
-            let state = Box::new(S::decode(pieces).map_err(InstallError::Unreadable)?);
+            let state = Box::new(pieces.read(S::decode).await?.map_err(InstallError::Unreadable)?);
             Ok(self.ask(|reply| LogMsg::Install { state, position, reply }).await?)
         })
     }

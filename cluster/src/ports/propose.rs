@@ -1,5 +1,6 @@
 //! Proposing commands to a group's log. This is the only way to change replicated state.
 
+use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use proffer_engine::profile::store::shard::ShardState;
 use tokio::sync::watch;
 
 use super::BoxFuture;
+use super::offload::{self, Offload, Pool};
 
 /// The result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +107,40 @@ impl Captured for ShardState {
 /// A captured state. It is encoded off the threads that make decisions.
 pub type Pieces = Box<dyn Captured>;
 
+/// The pieces of a snapshot that is still on disk.
+pub struct StoredPieces {
+    pieces: Box<dyn Iterator<Item = io::Result<Vec<u8>>> + Send + Sync>,
+    offload: Arc<dyn Offload>,
+}
+
+impl StoredPieces {
+    /// Wraps an iterator that blocks while it reads each piece.
+    pub fn new(
+        pieces: impl Iterator<Item = io::Result<Vec<u8>>> + Send + Sync + 'static,
+        offload: Arc<dyn Offload>,
+    ) -> Self {
+        StoredPieces { pieces: Box::new(pieces), offload }
+    }
+
+    /// Returns what `decode` makes of the pieces. It runs off the threads that make decisions, and gets one piece at a time,
+    /// so a large state is never in memory twice.
+    ///
+    /// # Errors
+    /// A piece cannot be read.
+    pub async fn read<T: Send + 'static>(
+        self,
+        decode: impl FnOnce(&mut dyn Iterator<Item = Vec<u8>>) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let StoredPieces { pieces, offload } = self;
+        let read = move || {
+            let mut failure = None;
+            let decoded = decode(&mut pieces.map_while(|piece| piece.map_err(|error| failure = Some(error)).ok()));
+            failure.map_or(Ok(decoded), Err)
+        };
+        offload::call(&*offload, Pool::Bulk, read).await.map_err(io::Error::other)?
+    }
+}
+
 /// A state machine that can export its state and install another replica's state, as replication requires.
 ///
 /// Contract: as [`Machine`]; all calls come one at a time, and between two entries.
@@ -113,7 +149,7 @@ pub trait Replicated<C, R>: Machine<C, R> {
     fn share(&self) -> BoxFuture<'_, Result<Pieces, Gone>>;
 
     /// Replaces the state with the one encoded in `pieces`, which has applied every entry up to `position`.
-    fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>>;
+    fn install(&self, position: Position, pieces: StoredPieces) -> BoxFuture<'_, Result<(), InstallError>>;
 
     /// Announces a snapshot at `position`, the last applied entry. The snapshot is written once the result has resolved.
     /// The machine uses this to save what it derives from entries and does not keep in its state.
@@ -171,6 +207,9 @@ pub enum InstallError {
     /// The state machine has stopped.
     #[error(transparent)]
     Gone(#[from] Gone),
+    /// A piece cannot be read from disk.
+    #[error(transparent)]
+    Disk(#[from] io::Error),
     /// The pieces cannot be decoded as a state.
     #[error("{0}")]
     Unreadable(String),

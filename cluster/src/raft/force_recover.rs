@@ -14,7 +14,7 @@ use super::survey::{read_head, read_log_id};
 use super::types::{
     Commands, Entry, Kind, LogId, Membership, Payload, ReplicaNode, SnapshotMeta, StoredMembership, Vote, position_of,
 };
-use crate::ports::propose::Pieces;
+use crate::ports::propose::{Pieces, StoredPieces};
 use crate::storage::log::GroupId;
 use crate::types::remedy::REPLACE_OR_RESTORE;
 
@@ -35,7 +35,7 @@ pub(crate) struct ReplicaSurvey {
 
 /// The snapshot and log of a stopped replica, read for forced recovery.
 pub(crate) struct RecoverySource {
-    pieces: Option<Vec<Vec<u8>>>,
+    pieces: Option<StoredPieces>,
     ports: ReplicaPorts,
     group: GroupId,
     kind: Kind,
@@ -81,7 +81,7 @@ impl RecoverySource {
     }
 
     /// Returns the pieces of the snapshot that precedes the log entries; `None` if the log starts from the empty state.
-    pub(crate) fn pieces(&mut self) -> Option<Vec<Vec<u8>>> {
+    pub(crate) fn pieces(&mut self) -> Option<StoredPieces> {
         self.pieces.take()
     }
 

@@ -1,6 +1,7 @@
 //! A node's Raft groups: recovery of their state, and their propose ports. Tests substitute other implementations.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use proffer_engine::keys::ShardId;
@@ -14,7 +15,7 @@ use crate::catalog::command::{Command as MetaEntry, MetaOutcome};
 use crate::catalog::state::MetaState;
 use crate::ports::BoxFuture;
 use crate::ports::offload::{self, Pool};
-use crate::ports::propose::{Pieces, Propose, Replicated};
+use crate::ports::propose::{Pieces, Propose, Replicated, StoredPieces};
 use crate::raft::gauges::ReplicaGauges;
 use crate::raft::types::Commands;
 use crate::raft::{
@@ -224,7 +225,7 @@ impl RaftGroups {
     /// If the replica's data cannot be read.
     pub(crate) async fn shard_of(&self, shard: ShardId, survivor: u64) -> Result<(RecoverySource, ShardState), String> {
         let mut source = RecoverySource::of(survivor, Kind::Shard, &self.ports).await?;
-        let mut state = self.shard_state(shard, source.pieces())?;
+        let mut state = self.shard_state(shard, source.pieces()).await.map_err(|error| error.to_string())??;
         while let Some((position, commands)) = source.next_commands().await? {
             let Commands::Shard(commands) = commands else {
                 return Err("a shard's log contains a catalog entry; report this as a bug".to_owned());
@@ -242,7 +243,7 @@ impl RaftGroups {
     /// If the replica's data cannot be read.
     pub(crate) async fn catalog_of(&self, survivor: u64) -> Result<(RecoverySource, MetaState), String> {
         let mut source = RecoverySource::of(survivor, Kind::Meta, &self.ports).await?;
-        let mut state = meta_state(source.pieces())?;
+        let mut state = meta_state(source.pieces()).await.map_err(|error| error.to_string())??;
         while let Some((position, commands)) = source.next_commands().await? {
             let Commands::Meta(commands) = commands else {
                 return Err("the catalog's log contains a shard entry; report this as a bug".to_owned());
@@ -331,7 +332,7 @@ impl RaftGroups {
     }
 
     /// Stops the group's running replica, and reads its state from disk.
-    async fn find(&self, group: Group) -> Result<(Option<Vec<Vec<u8>>>, Position), String> {
+    async fn find(&self, group: Group) -> Result<(Option<StoredPieces>, Position), String> {
         let running = self.hosted().remove(&group);
         if let Some(Hosted::Running(replica)) = running {
             replica.end().await;
@@ -347,19 +348,25 @@ impl RaftGroups {
     }
 
     /// Returns the state that `decode` makes of the group's newest snapshot, with its log position.
-    async fn recover<S>(
+    async fn recover<S, F: Future<Output = Decoded<S>>>(
         &self,
         group: Group,
-        decode: impl FnOnce(Option<Vec<Vec<u8>>>) -> Result<S, String>,
+        decode: impl FnOnce(Option<StoredPieces>) -> F,
     ) -> Result<(S, Position), StartError> {
-        let (pieces, position) = match self.find(group).await {
-            Ok(found) => found,
+        let read = async {
+            let (pieces, position) = self.find(group).await?;
+            let decoded = decode(pieces).await.map_err(|error| error.to_string())?;
+            Ok::<_, String>((decoded, position))
+        };
+
+        match read.await {
+            Ok((Ok(state), position)) => Ok((state, position)),
+            Ok((Err(reason), _)) => Err(StartError::Undecodable { what: group.to_string(), reason }),
             Err(reason) => {
                 let advice = if self.is_only_voter(group).await { remedy::RESTORE } else { remedy::REPLACE_OR_RESTORE };
-                return Err(StartError::recovery(group, remedy::for_damage(&reason, advice)));
+                Err(StartError::recovery(group, remedy::for_damage(&reason, advice)))
             }
-        };
-        Ok((decode(pieces).map_err(|reason| StartError::Undecodable { what: group.to_string(), reason })?, position))
+        }
     }
 
     /// Returns true if this node has the group's only voter, so that no other node can rebuild its data.
@@ -369,9 +376,9 @@ impl RaftGroups {
     }
 
     /// Decodes a shard's state from a snapshot's pieces. Without a snapshot, the state is empty.
-    fn shard_state(&self, shard: ShardId, pieces: Option<Vec<Vec<u8>>>) -> Result<ShardState, String> {
-        let Some(pieces) = pieces else { return Ok(self.founding.empty_shard(shard)) };
-        ShardState::decode_chunks(pieces).map_err(|error| error.to_string())
+    async fn shard_state(&self, shard: ShardId, pieces: Option<StoredPieces>) -> Decoded<ShardState> {
+        let Some(pieces) = pieces else { return Ok(Ok(self.founding.empty_shard(shard))) };
+        pieces.read(|pieces| ShardState::decode_chunks(pieces).map_err(|error| error.to_string())).await
     }
 
     fn start(&self, group: Group, machine: AnyStateMachine) -> Arc<Replica> {
@@ -387,10 +394,13 @@ impl RaftGroups {
     }
 }
 
+/// A state, or the reason why pieces are no state. The outer error is that of the disk.
+type Decoded<S> = io::Result<Result<S, String>>;
+
 /// Decodes the meta group's state from a snapshot's pieces. Without a snapshot, the state is empty.
-fn meta_state(pieces: Option<Vec<Vec<u8>>>) -> Result<MetaState, String> {
-    let Some(pieces) = pieces else { return Ok(MetaState::new()) };
-    MetaState::decode_chunks(pieces.into_iter()).map_err(|error| error.to_string())
+async fn meta_state(pieces: Option<StoredPieces>) -> Decoded<MetaState> {
+    let Some(pieces) = pieces else { return Ok(Ok(MetaState::new())) };
+    pieces.read(|pieces| MetaState::decode_chunks(pieces).map_err(|error| error.to_string())).await
 }
 
 impl Groups for RaftGroups {

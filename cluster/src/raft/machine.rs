@@ -20,9 +20,9 @@ use super::types::{Commands, Kind, LogId, Payload, Results, SnapshotMeta, Stored
 use crate::catalog::command::{Command as MetaEntry, MetaOutcome};
 use crate::ports::BoxFuture;
 use crate::ports::offload::{self, Offload, Pool};
-use crate::ports::propose::{Gone, InstallError, Pieces, ReplayTime, Replicated};
+use crate::ports::propose::{Gone, InstallError, Pieces, ReplayTime, Replicated, StoredPieces};
 use crate::storage::log::GroupId;
-use crate::storage::snapshots::Snapshots;
+use crate::storage::snapshots::{Snapshot, SnapshotError, Snapshots};
 use crate::types::remedy::REPLACE_OR_RESTORE;
 use crate::types::shard_command::Command as ShardEntry;
 
@@ -90,7 +90,7 @@ impl AnyStateMachine {
         }
     }
 
-    async fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> Result<(), InstallError> {
+    async fn install(&self, position: Position, pieces: StoredPieces) -> Result<(), InstallError> {
         match self {
             AnyStateMachine::Meta(machine) => machine.install(position, pieces).await,
             AnyStateMachine::Shard(machine) => machine.install(position, pieces).await,
@@ -120,11 +120,6 @@ pub(super) struct SnapshotStore {
     pub(super) bytes: Arc<AtomicU64>,
 }
 
-/// Returns the total size of a snapshot's pieces, in bytes.
-pub(super) fn size_of_pieces(pieces: &[Vec<u8>]) -> u64 {
-    pieces.iter().map(|piece| piece.len() as u64).sum()
-}
-
 impl SnapshotStore {
     pub(super) fn newest_bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
@@ -144,11 +139,16 @@ impl SnapshotStore {
         *self.failed.lock().expect("no holder panics") = None;
     }
 
-    /// Loads the newest valid snapshot with its pieces.
-    pub(super) async fn load(&self) -> io::Result<Option<(SnapshotMeta, Vec<Vec<u8>>)>> {
+    /// Returns the pieces of a snapshot, to be read later.
+    pub(super) fn pieces_of(&self, snapshot: Snapshot) -> StoredPieces {
+        StoredPieces::new(snapshot.chunks.map(|chunk| chunk.map_err(io::Error::other)), Arc::clone(&self.offload))
+    }
+
+    /// Finds the newest valid snapshot.
+    pub(super) async fn load(&self) -> io::Result<Option<(SnapshotMeta, Snapshot)>> {
         let snapshots = self.snapshots.clone();
         let group = self.group;
-        let load = move || -> io::Result<Option<(SnapshotMeta, Vec<Vec<u8>>)>> {
+        let load = move || -> io::Result<Option<(SnapshotMeta, Snapshot)>> {
             let loaded = snapshots.load(group).map_err(io::Error::other)?;
             for rejected in &loaded.rejected {
                 tracing::error!(
@@ -160,8 +160,7 @@ impl SnapshotStore {
             }
             let Some(snapshot) = loaded.snapshot else { return Ok(None) };
             let meta = decode_meta(&snapshot.info.meta).map_err(io::Error::other)?;
-            let pieces: Result<Vec<_>, _> = snapshot.chunks.collect();
-            Ok(Some((meta, pieces.map_err(io::Error::other)?)))
+            Ok(Some((meta, snapshot)))
         };
         offload::call(&*self.offload, Pool::Bulk, load).await.map_err(io::Error::other)?
     }
@@ -171,22 +170,23 @@ impl SnapshotStore {
         &self,
         meta: &SnapshotMeta,
         SnapshotFile { group, index, snapshots }: SnapshotFile,
-    ) -> io::Result<Vec<Vec<u8>>> {
+    ) -> io::Result<StoredPieces> {
         let own = self.snapshots.clone();
         let own_group = self.group;
         let bytes = encode_meta(meta);
-        let read = move || -> io::Result<Vec<Vec<u8>>> {
-            let chunks = snapshots.chunks(group, index).map_err(io::Error::other)?;
-            let pieces = chunks.collect::<Result<Vec<_>, _>>().map_err(io::Error::other)?;
-            if !own.kept(own_group).map_err(io::Error::other)?.contains(&index) {
-                own.write(own_group, index, &bytes, pieces.clone()).map_err(io::Error::other)?;
+        let save = move || -> Result<Snapshot, SnapshotError> {
+            if !own.kept(own_group)?.contains(&index) {
+                let mut draft = own.begin(own_group, index, &bytes)?;
+                snapshots.chunks(group, index)?.try_for_each(|piece| draft.push(&piece?))?;
+                draft.keep()?;
             }
-            Ok(pieces)
+            own.read(own_group, index)
         };
 
-        let pieces = offload::call(&*self.offload, Pool::Bulk, read).await.map_err(io::Error::other)??;
-        self.bytes.store(size_of_pieces(&pieces), Ordering::Relaxed);
-        Ok(pieces)
+        let saved = offload::call(&*self.offload, Pool::Bulk, save).await.map_err(io::Error::other)?;
+        let snapshot = saved.map_err(io::Error::other)?;
+        self.bytes.store(snapshot.info.bytes, Ordering::Relaxed);
+        Ok(self.pieces_of(snapshot))
     }
 
     async fn keep_only(&self, meta: &SnapshotMeta) -> io::Result<()> {
@@ -416,6 +416,21 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn stored_pieces_are_read_on_demand_and_a_failed_read_is_no_end() {
+        let reads = Arc::new(AtomicUsize::new(0));
+        let stored = || {
+            let reads = Arc::clone(&reads);
+            let pieces = (0..9).map(|number| if number < 3 { Ok(vec![number]) } else { Err(io::Error::other("lost")) });
+            let counted = pieces.inspect(move |_| _ = reads.fetch_add(1, Ordering::Relaxed));
+            StoredPieces::new(counted, Arc::new(InlineOffload))
+        };
+
+        assert_eq!(stored().read(|pieces| pieces.next()).await.unwrap(), Some(vec![0]));
+        assert_eq!(reads.load(Ordering::Relaxed), 1);
+        assert_eq!(stored().read(|pieces| pieces.count()).await.unwrap_err().to_string(), "lost");
+    }
+
     #[tokio::test(start_paused = true)]
     async fn one_snapshot_is_built_at_a_time() {
         let disk = Arc::new(MemoryDisk::new());
@@ -439,7 +454,9 @@ mod tests {
         }
         assert_eq!(counted.most.load(Ordering::Relaxed), 1);
         for snapshot_store in &stores {
-            assert_eq!(snapshot_store.load().await.unwrap().unwrap().1, [b"piece".to_vec()], "each is whole");
+            let (_, snapshot) = snapshot_store.load().await.unwrap().unwrap();
+            let pieces = snapshot_store.pieces_of(snapshot).read(|pieces| Vec::from_iter(pieces)).await.unwrap();
+            assert_eq!(pieces, [b"piece".to_vec()], "each is whole");
         }
     }
 }

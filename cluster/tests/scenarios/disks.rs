@@ -18,7 +18,7 @@ use crate::ports::BoxFuture;
 use crate::ports::disk::Disk;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::ports::offload::{Offload, Pool, Running, Step};
-use crate::ports::propose::{Gone, InstallError, Machine, Pieces, Proposed, Replicated};
+use crate::ports::propose::{Gone, InstallError, Machine, Pieces, Proposed, Replicated, StoredPieces};
 use crate::ports::testing::InlineOffload;
 use crate::raft::ReplicaPorts;
 use crate::raft::groups::{Groups, ProposeShard, RaftGroups};
@@ -211,7 +211,7 @@ impl Replicated<ShardEntry, Outcome> for Bare {
         Box::pin(async move { Ok(pieces) })
     }
 
-    fn install(&self, _: Position, _: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>> {
+    fn install(&self, _: Position, _: StoredPieces) -> BoxFuture<'_, Result<(), InstallError>> {
         unreachable!("there is nobody to send a state")
     }
 

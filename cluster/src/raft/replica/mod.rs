@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::batching::Batching;
 use super::force_recover::ReplicaSurvey;
-use super::machine::{AnyStateMachine, RaftMachine, SnapshotStore, size_of_pieces};
+use super::machine::{AnyStateMachine, RaftMachine, SnapshotStore};
 use super::marks::Marks;
 use super::network::{Carrier, Network};
 use super::pace::Pace;
@@ -32,7 +32,7 @@ use super::types::{
 };
 use crate::ports::entropy::Entropy;
 use crate::ports::offload::{self, Offload};
-use crate::ports::propose::{Committed, Pieces, Propose, Proposed, ReplayTime};
+use crate::ports::propose::{Committed, Pieces, Propose, Proposed, ReplayTime, StoredPieces};
 use crate::ports::{BoxFuture, Ports};
 use crate::storage::identity::Reach;
 use crate::storage::log::{GroupId, Log};
@@ -107,8 +107,8 @@ pub(crate) struct Found {
     /// Log position of the state that the snapshot's pieces decode to.
     pub(crate) position: Position,
     /// The snapshot's pieces.
-    pub(crate) pieces: Option<Vec<Vec<u8>>>,
-    /// The total size of the snapshot's pieces, in bytes.
+    pub(crate) pieces: Option<StoredPieces>,
+    /// The size of the snapshot's file, in bytes.
     snapshot_bytes: u64,
 }
 
@@ -146,8 +146,8 @@ impl Replica {
     pub(crate) async fn find(id: u64, ports: &ReplicaPorts) -> io::Result<Found> {
         let log = &ports.log;
         let group = GroupId(id);
-        let loaded = snapshot_store(id, ports).load().await?;
-        let (snapshot, pieces) = loaded.map_or((None, None), |(meta, pieces)| (Some(meta), Some(pieces)));
+        let store = snapshot_store(id, ports);
+        let (snapshot, file) = store.load().await?.unzip();
         let last = snapshot.as_ref().and_then(|meta| meta.last_log_id);
         let bounds = log.bounds(group).filter(|bounds| bounds.next.is_some());
         let (first, next) = bounds.map_or((0, 0), |bounds| (bounds.first, bounds.next.unwrap_or(0)));
@@ -195,7 +195,8 @@ impl Replica {
         }
 
         let position = last.as_ref().map(position_of).unwrap_or_default();
-        let snapshot_bytes = pieces.as_deref().map_or(0, size_of_pieces);
+        let snapshot_bytes = file.as_ref().map_or(0, |file| file.info.bytes);
+        let pieces = file.map(|file| store.pieces_of(file));
         Ok(Found { replica: id, snapshot, position, pieces, snapshot_bytes })
     }
 

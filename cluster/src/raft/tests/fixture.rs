@@ -17,7 +17,9 @@ use super::super::{
 use crate::ports::BoxFuture;
 use crate::ports::entropy::Entropy;
 use crate::ports::memory_disk::MemoryDisk;
-use crate::ports::propose::{Gone, InstallError, Machine, Pieces, Propose, Proposed, ReplayTime, Replicated};
+use crate::ports::propose::{
+    Gone, InstallError, Machine, Pieces, Propose, Proposed, ReplayTime, Replicated, StoredPieces,
+};
 use crate::ports::testing::{InlineOffload, RecordedFatal, SeededEntropy};
 use crate::storage::log::{Log, LogOptions, LogPorts};
 use crate::storage::snapshots::Snapshots;
@@ -61,9 +63,11 @@ impl Replicated<Command, Outcome> for Marks {
         Box::pin(async move { Ok(pieces) })
     }
 
-    fn install(&self, _: Position, pieces: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>> {
-        *self.applied.lock().unwrap() = decode(&pieces);
-        Box::pin(async { Ok(()) })
+    fn install(&self, _: Position, pieces: StoredPieces) -> BoxFuture<'_, Result<(), InstallError>> {
+        Box::pin(async {
+            *self.applied.lock().unwrap() = pieces.read(|pieces| decode(&Vec::from_iter(pieces))).await?;
+            Ok(())
+        })
     }
 
     fn abandon(&self, reason: &str) {
@@ -238,9 +242,11 @@ impl Group {
 
     async fn start_with(&mut self, id: u64, members: Option<BTreeMap<u64, ReplicaNode>>) {
         let ports = self.ports(id).await;
-        let found = Replica::find(id, &ports).await.unwrap();
+        let mut found = Replica::find(id, &ports).await.unwrap();
         let marks = Marks::default();
-        *marks.applied.lock().unwrap() = found.pieces.as_deref().map(decode).unwrap_or_default();
+        if let Some(pieces) = found.pieces.take() {
+            marks.install(found.position, pieces).await.unwrap();
+        }
         let machine = AnyStateMachine::Shard(Arc::new(marks.clone()));
         let replica = Replica::start(id, machine, found, members, ports);
         self.wires.replicas.lock().unwrap().insert(id, Arc::clone(&replica));

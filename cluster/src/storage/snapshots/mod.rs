@@ -170,7 +170,11 @@ impl Snapshots {
         self.read(group, last_index).map(|snapshot| snapshot.chunks)
     }
 
-    fn read(&self, group: GroupId, last_index: u64) -> Result<Snapshot, SnapshotError> {
+    /// Verifies the snapshot that ends at `last_index`, and returns it.
+    ///
+    /// # Errors
+    /// [`SnapshotError::Corrupt`] if the file is corrupt, or a disk error.
+    pub fn read(&self, group: GroupId, last_index: u64) -> Result<Snapshot, SnapshotError> {
         let name = name(group, last_index);
         let (header, chunks, bytes) = format::open(&self.disk, &name)?;
         if (header.group, header.last_index) != (group.0, last_index) {
