@@ -10,8 +10,8 @@ const LIST_OPERATORS: [&str; 5] = ["in", "not_in", "any_of", "all_of", "between"
 
 /// The layout of a JSON object whose field values come from CSV columns.
 pub(super) struct Template {
-    /// The name and content of each field.
-    members: Vec<(String, Content)>,
+    /// The name of each field as JSON, with its colon, and the field's content.
+    members: Vec<(Vec<u8>, Content)>,
     /// True if `--replace` applies to profiles. Attributes or segments without values are then sent as empty.
     replaces: bool,
 }
@@ -37,7 +37,11 @@ impl Template {
                 let inner = columns.extract_if(.., |column| column.declared.path[depth] == name).collect();
                 Content::Object(Template::nest(inner, depth + 1, replaces))
             };
-            members.push((name, content));
+
+            let mut key = Vec::new();
+            write_text(&name, &mut key);
+            key.push(b':');
+            members.push((key, content));
         }
         Template { members, replaces }
     }
@@ -60,10 +64,9 @@ impl Template {
 
     fn write(&self, cells: &[&str], following: &[Vec<&str>], out: &mut Vec<u8>, faults: &mut Vec<String>) {
         out.push(b'{');
-        for (name, content) in &self.members {
+        for (key, content) in &self.members {
             let member_start = out.len();
-            write_text(name, out);
-            out.push(b':');
+            out.extend_from_slice(key);
             let value_start = out.len();
 
             match content {
@@ -73,7 +76,7 @@ impl Template {
                         NULL if self.replaces => "",
                         cell => cell,
                     };
-                    let is_list = name == "value" && self.compares_with_list(cells);
+                    let is_list = key == b"\"value\":" && self.compares_with_list(cells);
                     faults.extend(column.write(cell, is_list, out).err());
 
                     if column.conversion.to == Type::List && !following.is_empty() {

@@ -1,6 +1,6 @@
 //! The first pass over a table. It notes the types and notations that occur in each column.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 
@@ -103,7 +103,7 @@ impl Survey {
         let ids = header.names.iter().position(is_mapped_to_id).or_else(|| header.names.iter().position(is_id));
 
         let hasher = RandomState::new();
-        let mut seen = BTreeSet::new();
+        let mut seen = HashSet::new();
         let mut above = String::new();
         while header.advance(&mut records)? {
             let cells = header.cells(&records).unwrap_or_default();

@@ -30,6 +30,10 @@ pub(crate) fn parse(cell: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
         return None;
     }
 
+    if decimal == Decimal::Point && is_plain(unsigned) {
+        return Some(Cow::Borrowed(cell));
+    }
+
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let (whole, fraction) = mantissa.split_once(mark).unwrap_or((mantissa, "0"));
     let is_group = |(index, part): (usize, &str)| is_digits(part) && (part.len() == 3 || index == 0 && part.len() < 3);
@@ -44,6 +48,14 @@ pub(crate) fn parse(cell: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
     let is_json = is_digits(whole) && !cell.contains(',');
     let json = if is_json { Cow::Borrowed(cell) } else { Cow::Owned(cell.replace(groups, "").replace(',', ".")) };
     ((exponent == "0" && mantissa.len() <= DIGITS_MAX) || is_kept(&json)).then_some(json)
+}
+
+/// Returns true for the usual short number, such as `42` or `0.5`, which needs no further checks.
+fn is_plain(unsigned: &str) -> bool {
+    let (whole, rest) = unsigned.split_at(unsigned.bytes().take_while(u8::is_ascii_digit).count());
+    unsigned.len() <= DIGITS_MAX
+        && (whole.len() == 1 || whole.len() > 1 && !whole.starts_with('0'))
+        && (rest.is_empty() || rest.strip_prefix('.').is_some_and(is_digits))
 }
 
 /// Returns true if a 64-bit float keeps the number to its last digit.

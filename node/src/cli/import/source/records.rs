@@ -240,6 +240,11 @@ impl Records {
             return Ok(false);
         }
 
+        if !self.raw.contains(&b'"') {
+            self.split_unquoted();
+            return Ok(true);
+        }
+
         let mut state = self.split(0, State::Start);
         while state == State::Quoted {
             let from = self.raw.len();
@@ -250,6 +255,14 @@ impl Records {
 
         self.ends.push(self.text.len());
         Ok(true)
+    }
+
+    /// Splits a record without quotes into cells. Each cell keeps its surrounding spaces, which [`Records::cells`] trims.
+    fn split_unquoted(&mut self) {
+        for cell in self.raw.split(|byte| *byte == self.separator) {
+            self.text.extend_from_slice(cell);
+            self.ends.push(self.text.len());
+        }
     }
 
     /// Splits the raw bytes from this offset into cells.
@@ -290,7 +303,7 @@ impl Records {
         let before = self.raw.len();
         loop {
             let buffer = self.reader.fill_buf()?;
-            let end = buffer.iter().position(|byte| matches!(byte, b'\r' | b'\n'));
+            let end = memchr::memchr2(b'\r', b'\n', buffer);
             let taken = end.map_or(buffer.len(), |end| end + 1);
             self.raw.extend_from_slice(&buffer[..taken]);
             self.reader.consume(taken);
