@@ -9,12 +9,11 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal, Responded};
 use crate::profile::command::patch::{ProfilePatch, SetPatch};
 use crate::profile::command::trust::Trust;
-use crate::profile::packed::values::Values;
+use crate::profile::packed::values::{PackedValue, Values};
 use crate::profile::state::Profile;
 use crate::profile::state::write_times::WriteTime;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::KeyKind;
-use crate::value::Value;
 
 impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn patch(
@@ -32,8 +31,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let mut profile = self.open_active(&id)?;
         let mut names = Names::of(self.reader(), tenant);
-        let mut values =
-            patch.attributes.unpack().map_err(|error| Refusal::Malformed(format!("{error}; report this as a bug")))?;
+        let damaged = || Refusal::Malformed("cannot decode the values of a patch; report this as a bug".to_owned());
+        let mut values = patch.attributes.read().ok_or_else(damaged)?;
         if let Some(at) = patch.as_of {
             let stored = Vec::from_iter(profile.attributes.symbols());
             values.retain(|(name, _)| {
@@ -54,7 +53,7 @@ impl<L: StateReader> Draft<'_, L> {
             profile.attributes = Values::default();
         }
         if !values.is_empty() {
-            profile.attributes = merged(&profile.attributes, values, patch.clear_attributes, &mut names)?;
+            profile.attributes = profile.attributes.patched(&by_symbol(values, &mut names)?, patch.clear_attributes);
         }
         if patch.segments != SetPatch::default() {
             profile.segments = patch.segments_of(&profile, &mut names)?;
@@ -77,27 +76,25 @@ impl<L: StateReader> Draft<'_, L> {
     }
 }
 
-/// Applies `values` to attributes as a JSON Merge Patch. If the values replace all attributes, objects keep their null members.
-fn merged(
-    before: &Values,
-    values: Vec<(&str, Value)>,
-    replaces: bool,
+/// Returns the changes sorted by symbol, without the removals of unknown names. If a name occurs twice, its last value wins.
+fn by_symbol<'a>(
+    named: Vec<(&str, PackedValue<'a>)>,
     names: &mut Names<'_>,
-) -> Result<Values, Refusal> {
-    let mut all = Vec::with_capacity(before.len() + values.len());
-    all.extend(before.unpacked());
-    for (name, patch) in values {
-        let symbol = if patch.is_null() { names.find(name) } else { Some(names.symbol(name)?) };
-        let Some(symbol) = symbol else { continue };
-        match all.binary_search_by_key(&symbol, |(known, _)| *known) {
-            Ok(index) if patch.is_null() => _ = all.remove(index),
-            Ok(index) => all[index].1 = all[index].1.merge_patch(&patch),
-            Err(_) if patch.is_null() => {}
-            Err(index) if replaces || patch.as_map().is_none() => all.insert(index, (symbol, patch)),
-            Err(index) => all.insert(index, (symbol, Value::Null.merge_patch(&patch))),
-        }
+) -> Result<Vec<(Symbol, PackedValue<'a>)>, Refusal> {
+    let mut changes = Vec::with_capacity(named.len());
+    for (name, value) in named {
+        let symbol = if value == PackedValue::Null { names.find(name) } else { Some(names.symbol(name)?) };
+        changes.extend(symbol.map(|symbol| (symbol, value)));
     }
-    Ok(Values::of_sorted(&all))
+
+    changes.sort_by_key(|(symbol, _)| *symbol);
+    changes.dedup_by(|later, kept| {
+        if later.0 == kept.0 {
+            *kept = *later;
+        }
+        later.0 == kept.0
+    });
+    Ok(changes)
 }
 
 impl ProfilePatch {

@@ -4,10 +4,11 @@ use std::ops::Deref;
 
 use bincode::{Decode, Encode};
 
-use crate::codec::{self, DecodeError};
+use crate::codec;
 use crate::keys::OptOut;
-use crate::limits::ATTRIBUTE_BYTES;
+use crate::limits::{ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE};
 use crate::profile::command::Idempotency;
+use crate::profile::packed::values::PackedValue;
 use crate::time::Timestamp;
 use crate::value::{Members, Scalar, Value};
 
@@ -55,12 +56,18 @@ impl PackedValues {
         self.0.len() > ATTRIBUTE_BYTES
     }
 
-    /// Returns the pairs of name and value, in their order.
-    ///
-    /// # Errors
-    /// The bytes came from another node, and are not a list of such pairs.
-    pub fn unpack(&self) -> Result<Vec<(&str, Value)>, DecodeError> {
-        if self.0.is_empty() { Ok(Vec::new()) } else { codec::decode_borrowed("the values of a patch", &self.0) }
+    /// Returns the pairs of name and value in their order, read in place. Returns `None` if the bytes came from another
+    /// node, and are not a list of such pairs.
+    pub(crate) fn read(&self) -> Option<Vec<(&str, PackedValue<'_>)>> {
+        let mut bytes = self.0.as_slice();
+        let count: usize = if bytes.is_empty() { 0 } else { codec::decode_next(&mut bytes)? };
+
+        let mut pairs = Vec::with_capacity(count.min(ATTRIBUTES_PER_PROFILE));
+        for _ in 0..count {
+            let name = codec::decode_next(&mut bytes)?;
+            pairs.push((name, PackedValue::decode_next(&mut bytes)?));
+        }
+        bytes.is_empty().then_some(pairs)
     }
 }
 

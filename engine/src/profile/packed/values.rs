@@ -10,9 +10,10 @@ use bincode::de::Decoder;
 use bincode::de::read::Reader;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
-use bincode::{Decode, Encode};
+use bincode::{BorrowDecode, Decode, Encode};
+use integer_encoding::VarInt;
 
-use super::{read_varint, write_varint};
+use super::{VARINT_BYTES_MAX, read_varint, write_varint};
 use crate::codec;
 use crate::keys::Symbol;
 use crate::value::Value;
@@ -91,7 +92,35 @@ impl PackedDate {
     }
 }
 
+/// A borrowed [`Value`] that is not a list or an object. It has the binary encoding of that value.
+#[derive(BorrowDecode)]
+enum Flat<'a> {
+    Null,
+    Bool(bool),
+    Number(f64),
+    Text(&'a str),
+}
+
 impl<'a> PackedValue<'a> {
+    fn of_text(text: &'a str) -> Self {
+        PackedDate::parse(text).map_or(PackedValue::Text(text.as_bytes()), PackedValue::Date)
+    }
+
+    /// Reads the binary encoding of a [`Value`] in place, and advances `bytes` past it. Returns `None` for damaged bytes.
+    pub(crate) fn decode_next(bytes: &mut &'a [u8]) -> Option<Self> {
+        let start = *bytes;
+        Some(match codec::decode_next(bytes) {
+            Some(Flat::Null) => PackedValue::Null,
+            Some(Flat::Bool(flag)) => PackedValue::Bool(flag),
+            Some(Flat::Number(number)) => PackedValue::Number(number),
+            Some(Flat::Text(text)) => PackedValue::of_text(text),
+            None => {
+                codec::decode_next::<Value>(bytes)?;
+                PackedValue::Nested(&start[..start.len() - bytes.len()])
+            }
+        })
+    }
+
     /// Returns the value. Damaged bytes give [`Value::Null`].
     pub fn unpack(self) -> Value {
         let text = |bytes: &[u8]| str::from_utf8(bytes).map_or(Value::Null, Value::text);
@@ -157,56 +186,106 @@ fn as_decimal(number: f64) -> Option<(u8, i64)> {
     })
 }
 
-/// Appends a value whose symbol comes after `skipped` unused ones.
-fn write(skipped: u32, value: &Value, bytes: &mut Vec<u8>) {
-    let start = |tag: u8, bytes: &mut Vec<u8>| write_varint(u64::from(skipped) << TAG_BITS | u64::from(tag), bytes);
-    match value {
-        Value::Null => start(NULL, bytes),
-        Value::Bool(flag) => start(if *flag { TRUE } else { FALSE }, bytes),
-        Value::Number(number) => match as_decimal(*number) {
-            Some((tag, digits)) => {
-                start(tag, bytes);
-                write_varint(digits, bytes);
-            }
-            None => {
-                start(FLOAT, bytes);
-                bytes.extend_from_slice(&number.to_le_bytes());
-            }
-        },
-        Value::Text(text) => match PackedDate::parse(text) {
-            Some(date) => {
+/// Packs values in the order of their distinct symbols.
+struct Packer {
+    /// Room for the number of values, and then the values.
+    bytes: Vec<u8>,
+    count: usize,
+    /// The lowest symbol that can follow.
+    next: u32,
+}
+
+impl Packer {
+    /// The bytes that a packer reserves for each value. Most values are smaller.
+    const VALUE_BYTES: usize = 16;
+
+    fn with_capacity(values: usize) -> Self {
+        let mut bytes = Vec::with_capacity(VARINT_BYTES_MAX + Self::VALUE_BYTES * values);
+        bytes.resize(VARINT_BYTES_MAX, 0);
+        Packer { bytes, count: 0, next: 0 }
+    }
+
+    fn add(&mut self, symbol: Symbol, value: &Value) {
+        match value {
+            Value::Null => self.add_packed(symbol, PackedValue::Null),
+            Value::Bool(flag) => self.add_packed(symbol, PackedValue::Bool(*flag)),
+            Value::Number(number) => self.add_packed(symbol, PackedValue::Number(*number)),
+            Value::Text(text) => self.add_packed(symbol, PackedValue::of_text(text)),
+            Value::List(_) | Value::Map(_) => self.add_packed(symbol, PackedValue::Nested(&codec::encode(value))),
+        }
+    }
+
+    fn add_packed(&mut self, symbol: Symbol, value: PackedValue<'_>) {
+        let skipped = symbol.0 - self.next;
+        self.next = symbol.0.saturating_add(1);
+        self.count += 1;
+
+        let bytes = &mut self.bytes;
+        let start = |tag: u8, bytes: &mut Vec<u8>| write_varint(u64::from(skipped) << TAG_BITS | u64::from(tag), bytes);
+        match value {
+            PackedValue::Null => start(NULL, bytes),
+            PackedValue::Bool(flag) => start(if flag { TRUE } else { FALSE }, bytes),
+            PackedValue::Number(number) => match as_decimal(number) {
+                Some((tag, digits)) => {
+                    start(tag, bytes);
+                    write_varint(digits, bytes);
+                }
+                None => {
+                    start(FLOAT, bytes);
+                    bytes.extend_from_slice(&number.to_le_bytes());
+                }
+            },
+            PackedValue::Date(date) => {
                 start(DATE, bytes);
                 write_varint(date.0, bytes);
             }
-            None => {
-                start(TEXT, bytes);
-                write_varint(text.len(), bytes);
-                bytes.extend_from_slice(text.as_bytes());
+            PackedValue::Text(part) | PackedValue::Nested(part) => {
+                start(if matches!(value, PackedValue::Text(_)) { TEXT } else { NESTED }, bytes);
+                write_varint(part.len(), bytes);
+                bytes.extend_from_slice(part);
             }
-        },
-        Value::List(_) | Value::Map(_) => {
-            start(NESTED, bytes);
-            write_varint(codec::encoded_len(value), bytes);
-            codec::encode_onto(value, bytes);
         }
+    }
+
+    fn finish(mut self) -> Values {
+        let start = VARINT_BYTES_MAX - self.count.required_space();
+        self.count.encode_var(&mut self.bytes[start..]);
+        Values((self.count > 0).then(|| self.bytes[start..].into()))
     }
 }
 
 impl Values {
     /// Packs values that are sorted by their distinct symbols.
-    pub(crate) fn of_sorted(values: &[(Symbol, Value)]) -> Self {
-        if values.is_empty() {
-            return Values(None);
+    fn of_sorted(values: &[(Symbol, Value)]) -> Self {
+        let mut packer = Packer::with_capacity(values.len());
+        values.iter().for_each(|(symbol, value)| packer.add(*symbol, value));
+        packer.finish()
+    }
+
+    /// Applies a JSON Merge Patch (RFC 7386), whose `changes` are sorted by their distinct symbols. Only lists and objects
+    /// are unpacked. If `keeps_nulls`, an object is stored as it is given, with its null members.
+    #[must_use]
+    pub(crate) fn patched(&self, changes: &[(Symbol, PackedValue<'_>)], keeps_nulls: bool) -> Values {
+        let mut packer = Packer::with_capacity(self.len() + changes.len());
+        let mut known = self.iter().peekable();
+        for &(symbol, change) in changes {
+            while let Some((earlier, value)) = known.next_if(|(known, _)| *known < symbol) {
+                packer.add_packed(earlier, value);
+            }
+
+            let before = known.next_if(|(known, _)| *known == symbol).map_or(PackedValue::Null, |(_, value)| value);
+            match change {
+                PackedValue::Null => {}
+                PackedValue::Nested(_) if keeps_nulls => packer.add(symbol, &change.unpack()),
+                PackedValue::Nested(_) => packer.add(symbol, &before.unpack().merge_patch(&change.unpack())),
+                PackedValue::Bool(_) | PackedValue::Number(_) | PackedValue::Text(_) | PackedValue::Date(_) => {
+                    packer.add_packed(symbol, change);
+                }
+            }
         }
 
-        let mut bytes = Vec::with_capacity(16 * values.len());
-        write_varint(values.len(), &mut bytes);
-        let mut next = 0;
-        for (symbol, value) in values {
-            write(symbol.0 - next, value, &mut bytes);
-            next = symbol.0.saturating_add(1);
-        }
-        Values(Some(bytes.into()))
+        known.for_each(|(later, value)| packer.add_packed(later, value));
+        packer.finish()
     }
 
     fn bytes(&self) -> &[u8] {

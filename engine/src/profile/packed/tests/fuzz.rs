@@ -3,8 +3,9 @@
 use proffer_fuzz::Choices;
 
 use super::*;
+use crate::profile::command::patch::PackedValues;
 
-proffer_fuzz::targets!(damaged_values, damaged_impressions);
+proffer_fuzz::targets!(damaged_values, damaged_patches, damaged_impressions);
 
 fn damaged_values(bytes: &[u8]) {
     let mut choices = Choices::new(bytes);
@@ -16,6 +17,19 @@ fn damaged_values(bytes: &[u8]) {
     let Ok(read) = decode::<Values>("values", &bytes) else { return };
     let count = read.unpacked().count();
     assert!(!read.is_sound() || count == read.len());
+}
+
+fn damaged_patches(bytes: &[u8]) {
+    let mut choices = Choices::new(bytes);
+    let values =
+        [Value::Number(1.5), "2027-01-04".into(), Value::Null, Value::map([("a", Value::list([true.into()]))])];
+    let mut bytes = encode(&PackedValues::of(&values.map(|value| ("name", value))));
+    choices.damage(&mut bytes);
+
+    let Ok(patch) = decode::<PackedValues>("a patch", &bytes) else { return };
+    let Some(pairs) = patch.read() else { return };
+    let changes = Vec::from_iter((0..).map(Symbol).zip(pairs.into_iter().map(|(_, value)| value)));
+    assert!(Values::default().patched(&changes, choices.flag()).is_sound());
 }
 
 fn damaged_impressions(bytes: &[u8]) {
