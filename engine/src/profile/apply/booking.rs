@@ -180,7 +180,7 @@ impl InteractionHistory {
         let (removed, added) = difference(before, after, |counts| &counts.outcomes);
         removed.into_iter().for_each(|outcome| self.retract_outcome(outcome));
         for outcome in added {
-            self.outcomes.insert(self.outcomes.partition_point(|known| known.at <= outcome.at), *outcome);
+            self.insert_outcome(*outcome);
         }
 
         let (removed, added) = difference(before, after, |counts| &counts.reactions);

@@ -172,7 +172,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
             PastEntry::Outcome(mut outcome, is_positive) => {
                 outcome.at = at;
-                history.outcomes.insert(history.outcomes.partition_point(|known| known.at <= at), outcome);
+                history.insert_outcome(outcome);
                 if is_positive {
                     history.note_positive(outcome.offer, at);
                 }

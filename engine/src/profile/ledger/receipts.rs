@@ -19,6 +19,9 @@ use crate::time::{HOUR_MS, Timestamp};
 /// The size of a plain impression's receipt once it has left its batch, as after a merge, in bytes.
 const INDEXED_BYTES: usize = 56;
 
+/// The size of the encoding of a table without receipts, in bytes.
+const EMPTY_TABLE_BYTES: usize = 16;
+
 /// The content hash and the effects of one imported record, kept to recognize and to undo it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Receipt {
@@ -360,12 +363,19 @@ impl Receipts {
         }
     }
 
-    /// Returns the bytes that the receipts would take beyond [`Receipts::weight`] if none were in a batch. O(chunks).
+    /// Returns the bytes that the receipts would take beyond [`Receipts::weight`] if none were in a batch. O(batches).
     pub(crate) fn saved_bytes(&self) -> usize {
         self.batches().iter().map(|batch| batch.impressions.saved_bytes(INDEXED_BYTES)).sum()
     }
 
-    /// Returns the size of the receipts in memory, in bytes. O(readings + chunks).
+    /// Returns about how many bytes of [`Receipts::weight`] the encoding does not need. O(batches).
+    pub(crate) fn saved_by_packing(&self) -> usize {
+        let of_batches =
+            self.batches().iter().map(|batch| size_of::<Batch>() / 2 + batch.impressions.saved_by_packing());
+        self.0.as_ref().map_or(0, |_| size_of::<Table>() - EMPTY_TABLE_BYTES) + of_batches.sum::<usize>()
+    }
+
+    /// Returns the size of the receipts in memory, in bytes. O(readings + batches).
     pub(crate) fn weight(&self) -> usize {
         let Some(table) = &self.0 else { return 0 };
         size_of::<Table>()

@@ -2,6 +2,7 @@
 
 pub mod impressions;
 pub(super) mod runs;
+pub mod shared_list;
 #[cfg(test)]
 mod tests;
 pub mod values;

@@ -67,9 +67,9 @@ impl InteractionHistory {
         if !other.older.iter().all(|&(counted, count)| self.fold(&[counted], count, other.older_until)) {
             return Err(Refusal::ProfileTooLarge);
         }
-        let values = self.impression_values.drain(..).chain(other.impression_values);
-        self.impression_values = in_order(values, |(seen, _)| seen.at());
-        self.outcomes = in_order(self.outcomes.drain(..).chain(other.outcomes), |outcome| outcome.at);
+        let values = self.impression_values.iter().chain(&other.impression_values).copied();
+        self.impression_values = in_order(values, |(seen, _)| seen.at()).into();
+        self.outcomes = in_order(self.outcomes.iter().chain(&other.outcomes).copied(), |outcome| outcome.at).into();
         for used in other.cap_uses.iter().cloned() {
             match self.cap_uses.of_mut(used.cap) {
                 [known, ..] => known.add(used),
@@ -91,7 +91,7 @@ impl InteractionHistory {
             }
             (known, more) => known.into_iter().chain(more).max_by_key(|(day, _)| day.from),
         };
-        other.answered.into_iter().for_each(|(offer, at)| self.note_positive(offer, at));
+        other.answered.iter().for_each(|(offer, at)| self.note_positive(*offer, *at));
         let mut withheld = BTreeSet::new();
         self.ghosts = in_order(self.ghosts.drain(..).chain(other.ghosts), |(_, at)| *at);
         self.ghosts.retain(|(ghost, _)| withheld.insert(ghost.offer));

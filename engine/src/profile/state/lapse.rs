@@ -148,8 +148,13 @@ impl Profile {
     /// An impression stays if its totals have no room.
     pub(crate) fn trim_history(&mut self, now: Timestamp, age_ms: i64) {
         if let Some(interactions) = &mut self.interactions {
-            interactions.outcomes.retain(|outcome| now.since_ms(outcome.at) < age_ms);
-            interactions.impression_values.retain(|(seen, _)| now.since_ms(seen.at()) < age_ms);
+            let is_old = |at: Timestamp| now.since_ms(at) >= age_ms;
+            if interactions.outcomes.first().is_some_and(|outcome| is_old(outcome.at)) {
+                interactions.outcomes.retain(|outcome| !is_old(outcome.at));
+            }
+            if interactions.impression_values.first().is_some_and(|(seen, _)| is_old(seen.at())) {
+                interactions.impression_values.retain(|(seen, _)| !is_old(seen.at()));
+            }
             interactions.events.trim(now, age_ms);
             interactions.trim_receipts(now, age_ms);
         }

@@ -45,7 +45,7 @@ pub(crate) struct Known {
 /// An order that was reported under a merged id, and that another profile has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct MovedOrder {
-    /// The hash of the `orderId`. It also stands for the order's redemptions.
+    /// The hash of the `orderId`, which also stands for the order's redemptions. An erased redemption has its own hash.
     pub(crate) hash: u64,
     /// The time at which the order's facts expire.
     pub(crate) until: Timestamp,
@@ -360,6 +360,10 @@ impl Merges {
 
     /// Returns an upper bound on the decoded size of the merge records, in bytes.
     pub(crate) fn weight(&self) -> usize {
+        if self.0.is_none() {
+            return 0;
+        }
+
         let away = self.away().map_or(0, |away| {
             away.into.0.len()
                 + match &away.leaving {

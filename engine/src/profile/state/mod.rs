@@ -44,6 +44,7 @@ use crate::profile::ledger::offer_facts::OfferFacts;
 use crate::profile::ledger::receipts::Receipts;
 use crate::profile::packed::impressions::Impressions;
 use crate::profile::packed::runs;
+use crate::profile::packed::shared_list::SharedList;
 use crate::profile::packed::values::Values;
 use crate::profile::records::Dimensions;
 use crate::profile::state::by_cap::{ByCap, OfCap};
@@ -232,9 +233,9 @@ pub struct InteractionHistory {
     /// The time of the latest impression in `older`. All impressions in `older` are treated as having this time.
     pub older_until: Timestamp,
     /// The impressions that were reported with a value, each with that value, oldest first.
-    pub impression_values: Vec<(Exposure, Micros)>,
+    pub impression_values: SharedList<(Exposure, Micros)>,
     /// Outcomes other than impressions, oldest first.
-    pub outcomes: Vec<OutcomeRecord>,
+    pub outcomes: SharedList<OutcomeRecord>,
     /// The confirmed uses of profile caps, one entry for each cap.
     pub cap_uses: ByCap<CapUse>,
     /// Cap units reserved for propositions whose counted event has not happened yet.
@@ -246,7 +247,7 @@ pub struct InteractionHistory {
     /// Distinct mandatory offers proposed on a day.
     pub mandatory: Option<(Span, Vec<OfferKey>)>,
     /// The time of each offer's last positive outcome, sorted by offer. Earlier impressions cause no fatigue.
-    pub answered: Vec<(OfferKey, Timestamp)>,
+    pub answered: SharedList<(OfferKey, Timestamp)>,
     /// The offers withheld from a held-out customer, each with the time when it was first withheld.
     pub ghosts: Vec<(Ghost, Timestamp)>,
     /// The propositions and outcomes that are still in their outcome window.

@@ -48,8 +48,9 @@ impl Profile {
 impl InteractionHistory {
     /// Keeps the value of an impression, so that an export can print it.
     pub(crate) fn note_impression_value(&mut self, seen: Exposure, value: Option<Micros>) {
+        let Some(value) = value else { return };
         let place = self.impression_values.partition_point(|(known, _)| known.at() <= seen.at());
-        self.impression_values.splice(place..place, value.map(|value| (seen, value)));
+        self.impression_values.insert(place, (seen, value));
     }
 
     /// Undoes [`InteractionHistory::note_impression_value`].
@@ -58,6 +59,12 @@ impl InteractionHistory {
         if let Some(place) = self.impression_values.iter().position(|known| *known == (seen, value)) {
             self.impression_values.remove(place);
         }
+    }
+
+    /// Adds an outcome after all that are not newer.
+    pub(crate) fn insert_outcome(&mut self, outcome: OutcomeRecord) {
+        let place = self.outcomes.partition_point(|known| known.at <= outcome.at);
+        self.outcomes.insert(place, outcome);
     }
 
     /// Removes one outcome.

@@ -66,6 +66,15 @@ const _: () = assert!(
 
 const MARGIN_BYTES: usize = 128 * 1_024;
 
+/// The size of the encoding of a profile that has only its time of creation, in bytes.
+const EMPTY_PROFILE_BYTES: usize = 16;
+
+/// The size of the encoding of an empty history, and of its entry in the index of due times, in bytes.
+const EMPTY_HISTORY_BYTES: usize = 72;
+
+/// Unpacked values take at most this many times their packed bytes. The worst case is an object of nulls with short names.
+const UNPACKED_GROWTH_MAX: usize = 32;
+
 /// An upper bound on the length of a customer id, in bytes.
 const ID_BYTES: usize = 256;
 
@@ -81,12 +90,30 @@ impl Profile {
         let interactions = self.interactions.as_ref().map_or(0, |interactions| interactions.other_weight());
         let visitor =
             self.visitor.as_deref().map_or(0, |visitor| size_of_val(visitor) + size_of_val(&*visitor.opt_outs));
-        let rows = self.rows.iter().map(|row| size_of_val(row) + row.1.weight()).sum::<usize>();
-        let values = self.attributes.weight() + size_of_val(&*self.segments) + rows;
-        size_of::<Profile>() + values + self.packed_fact_weight() + interactions + visitor
+        size_of::<Profile>() + self.packed_value_weight() + self.packed_fact_weight() + interactions + visitor
     }
 
-    /// Returns the bytes that count against the quota `factBytes`. O(groups of metrics + experiments + chunks).
+    fn packed_value_weight(&self) -> usize {
+        let rows = self.rows.iter().map(|row| size_of_val(row) + row.1.weight()).sum::<usize>();
+        self.attributes.weight() + size_of_val(&*self.segments) + rows
+    }
+
+    /// Returns about how many bytes of its weight the profile's encoding does not need. O(1).
+    pub(crate) fn saved_by_packing(&self) -> usize {
+        let of_history = self.interactions.as_deref().map_or(0, |history| {
+            let records = size_of_val(history.outcomes.as_slice())
+                + size_of_val(history.offers.propositions())
+                + size_of_val(history.offers.outcomes())
+                + size_of_val(&*history.reservations)
+                + size_of_val(&*history.cap_uses);
+            size_of::<InteractionHistory>() - EMPTY_HISTORY_BYTES
+                + records / 3 * 2
+                + history.receipts.saved_by_packing()
+        });
+        size_of::<Profile>() - EMPTY_PROFILE_BYTES + self.exposures.saved_by_packing() + of_history
+    }
+
+    /// Returns the bytes that count against the quota `factBytes`. O(groups of metrics + experiments + batches of receipts).
     ///
     /// Impressions and receipts count as if they were unpacked, because merges, exports and aging must unpack them.
     pub fn fact_weight(&self) -> usize {
@@ -100,10 +127,11 @@ impl Profile {
 
     /// Returns true if attributes, segments or rows are past a limit.
     pub(crate) fn has_too_many_values(&self) -> bool {
+        let may_be_too_heavy = self.packed_value_weight() * UNPACKED_GROWTH_MAX > VALUE_BYTES_PER_PROFILE;
         self.attributes.len() > ATTRIBUTES_PER_PROFILE
             || self.segments.len() > SEGMENTS_PER_PROFILE
             || self.rows.len() > ROWS_PER_PROFILE
-            || self.value_weight() > VALUE_BYTES_PER_PROFILE
+            || may_be_too_heavy && self.value_weight() > VALUE_BYTES_PER_PROFILE
     }
 }
 

@@ -3,19 +3,23 @@
 //! Invariant: no result and no stored byte depends on the form, so replicas may differ in it.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
 use crate::codec;
 use crate::keys::TenantId;
-use crate::limits::PACKED_PROFILE_BYTES_MAX;
+use crate::limits::{OPEN_NEWCOMERS_PER_SLOT, OPEN_RETURNERS_PER_SLOT, PACKED_PROFILE_BYTES_MAX};
 use crate::profile::slots::SlotKey;
 use crate::profile::state::Profile;
 use crate::profile::state::suppression::{hashed_id, parse_hashed_id};
 
 /// The bytes that packing reserves at first. Most packed profiles are smaller.
 const BUFFER_BYTES: usize = 512;
+
+/// The bytes of an id's place in a table, with the table's spare room and the counters of an `Arc`.
+const PLACE_BYTES: usize = 48;
 
 /// A profile with its id.
 #[derive(Clone, Debug, Encode, Decode)]
@@ -38,8 +42,42 @@ pub(crate) enum StoredEntry {
 #[derive(Clone, Debug)]
 pub(crate) struct OpenEntry {
     entry: Entry,
-    /// True if the entry is in its shard's queue of recently opened entries, which will pack it again.
-    is_queued: bool,
+    /// The keyed hash of the id, while the entry is in its shard's [`OpenQueues`], which will pack it again.
+    queued_as: Option<u64>,
+}
+
+/// The reason why a profile was opened.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Visit {
+    /// The customer has no decision in its outcome window.
+    First,
+    /// The customer has such a decision.
+    Return,
+}
+
+/// The keyed hashes of the small profiles that were opened last, oldest first.
+///
+/// As in the cache policy 2Q (Johnson and Shasha, 1994), first visits have a short queue of their own. So a mailing to all
+/// customers keeps few of them open, and displaces no frequent customer.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OpenQueues {
+    newcomers: VecDeque<u64>,
+    returners: VecDeque<u64>,
+}
+
+impl OpenQueues {
+    /// Adds a hash, in a shard that holds this many `slots`. Returns the hash that has to leave, if the queue is full.
+    pub(super) fn push(&mut self, digest: u64, visit: Visit, slots: u16) -> Option<u64> {
+        let (queue, per_slot) = match visit {
+            Visit::First => (&mut self.newcomers, OPEN_NEWCOMERS_PER_SLOT),
+            Visit::Return => (&mut self.returners, OPEN_RETURNERS_PER_SLOT),
+        };
+
+        let is_full = queue.len() >= per_slot * usize::from(slots);
+        let oldest = if is_full { queue.pop_front() } else { None };
+        queue.push_back(digest);
+        oldest
+    }
 }
 
 impl Entry {
@@ -60,6 +98,17 @@ impl Profile {
     fn is_packable(&self) -> bool {
         !self.is_suppression() && self.weight() <= PACKED_PROFILE_BYTES_MAX
     }
+
+    /// Returns about how many bytes a shard needs for this profile and its id, while the customer is idle.
+    ///
+    /// Quotas count this size. It follows from the weight, because measuring the encoding would slow down every decision.
+    pub(super) fn resident_bytes(&self, customer: &str) -> usize {
+        let weight = self.weight();
+        let of_id = PLACE_BYTES + customer.len();
+        let of_visitor = if self.visitor.is_some() { of_id } else { 0 };
+        let saved = if weight <= PACKED_PROFILE_BYTES_MAX { self.saved_by_packing() } else { 0 };
+        of_id + of_visitor + weight - saved
+    }
 }
 
 impl StoredEntry {
@@ -70,7 +119,8 @@ impl StoredEntry {
         }
 
         let customer = if profile.is_suppression() { hashed_id(digest).into() } else { customer.into() };
-        StoredEntry::Open(Arc::new(OpenEntry { entry: Entry { tenant, customer, profile }, is_queued }))
+        let queued_as = is_queued.then_some(digest);
+        StoredEntry::Open(Arc::new(OpenEntry { entry: Entry { tenant, customer, profile }, queued_as }))
     }
 
     fn pack(tenant: u32, customer: &str, profile: &Profile) -> Self {
@@ -164,13 +214,13 @@ impl StoredEntry {
         match self {
             StoredEntry::Open(open)
                 if open.entry.profile.is_suppression() == profile.is_suppression()
-                    && (open.is_queued && profile.is_active() || !profile.is_packable()) =>
+                    && (open.queued_as.is_some() && profile.is_active() || !profile.is_packable()) =>
             {
                 if let Some(unshared) = Arc::get_mut(open) {
                     unshared.entry.profile = profile;
                 } else {
                     let entry = Entry { tenant, customer: open.entry.customer.clone(), profile };
-                    *open = Arc::new(OpenEntry { entry, is_queued: open.is_queued });
+                    *open = Arc::new(OpenEntry { entry, queued_as: open.queued_as });
                 }
             }
             StoredEntry::Open(_) | StoredEntry::Packed(_) => {
@@ -191,9 +241,17 @@ impl StoredEntry {
         }
     }
 
-    /// Opens the entry. The caller must add it to the queue.
-    pub(super) fn open(&mut self) {
-        *self = StoredEntry::Open(Arc::new(OpenEntry { entry: self.entry().into_owned(), is_queued: true }));
+    /// Opens the entry. The caller must add its keyed hash `digest` to the queue for the returned kind of visit.
+    pub(super) fn open(&mut self, digest: u64) -> Visit {
+        let entry = self.entry().into_owned();
+        let visit = if entry.profile.is_active() { Visit::Return } else { Visit::First };
+        *self = StoredEntry::Open(Arc::new(OpenEntry { entry, queued_as: Some(digest) }));
+        visit
+    }
+
+    /// Returns true if the entry is open, and in a queue under the keyed hash `digest`.
+    pub(super) fn is_queued_as(&self, digest: u64) -> bool {
+        matches!(self, StoredEntry::Open(open) if open.queued_as == Some(digest))
     }
 
     /// Packs an entry that has left the queue, unless it has become too large.
@@ -202,8 +260,8 @@ impl StoredEntry {
         let Entry { tenant, customer, profile } = &open.entry;
         if profile.is_packable() {
             *self = StoredEntry::pack(*tenant, customer, profile);
-        } else if open.is_queued {
-            Arc::make_mut(open).is_queued = false;
+        } else {
+            Arc::make_mut(open).queued_as = None;
         }
     }
 }

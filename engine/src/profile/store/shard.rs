@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use hashbrown::HashTable;
@@ -12,7 +12,6 @@ use crate::budget::escrow::{EscrowAccount, EscrowReport};
 use crate::budget::message::AccountId;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
-use crate::limits::OPEN_PROFILES_PER_SLOT;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::apply::Refusal;
 use crate::profile::records::report::ReportTable;
@@ -21,7 +20,7 @@ use crate::profile::slots::{Share, Slot, SlotKey, Slots};
 
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{Due, ProfileId, StateReader};
-use crate::profile::store::entry::{Entry, StoredEntry};
+use crate::profile::store::entry::{Entry, OpenQueues, StoredEntry, Visit};
 use crate::profile::store::escrow::Escrow;
 use crate::profile::store::key_table::{KeyKind, KeyTable};
 use crate::profile::store::parcel::Parcels;
@@ -55,8 +54,7 @@ pub struct ShardState {
     profiles: u64,
     /// The profiles that are part of an unfinished merge, as (tenant number, customer id).
     merging: BTreeSet<(u32, Box<str>)>,
-    /// The keyed hashes of the small profiles that were opened last, oldest first.
-    opened: VecDeque<u64>,
+    opened: OpenQueues,
 }
 
 /// A shard's data for one tenant, other than profiles.
@@ -136,7 +134,7 @@ impl ShardState {
             keys_due: None,
             profiles: 0,
             merging: BTreeSet::new(),
-            opened: VecDeque::new(),
+            opened: OpenQueues::default(),
         }
     }
 
@@ -154,7 +152,7 @@ impl ShardState {
             chunks: BTreeMap::new(),
             chunks_due: BTreeSet::new(),
             merging: BTreeSet::new(),
-            opened: VecDeque::new(),
+            opened: OpenQueues::default(),
             ..*self
         };
         if let Some(entry) = self.find(id) {
@@ -236,20 +234,19 @@ impl ShardState {
             return;
         };
         if let Some(entry) = Arc::make_mut(chunk).table.find_mut(hash, is_sought) {
-            entry.open();
-            self.enqueue(digest);
+            let visit = entry.open(digest);
+            self.enqueue(digest, visit);
         }
     }
 
-    /// Adds an entry to the queue of open ones. If the queue is full, packs the entry that was opened longest ago.
-    fn enqueue(&mut self, digest: u64) {
-        self.opened.push_back(digest);
-        if self.opened.len() > OPEN_PROFILES_PER_SLOT * usize::from(self.share.slots.len())
-            && let Some((slot, hash)) = self.opened.pop_front().map(locate)
-            && let Some(chunk) = self.chunks.get_mut(&slot)
+    /// Adds an entry to a queue of open ones. If that queue is full, packs the entry that was added to it first.
+    fn enqueue(&mut self, digest: u64, visit: Visit) {
+        let Some(oldest) = self.opened.push(digest, visit, self.share.slots.len()) else { return };
+        let (slot, hash) = locate(oldest);
+        if let Some(chunk) = self.chunks.get_mut(&slot)
+            && let Some(entry) = Arc::make_mut(chunk).table.find_mut(hash, |entry| entry.is_queued_as(oldest))
         {
-            // An entry with a similar hash may be packed a little early.
-            Arc::make_mut(chunk).table.iter_hash_mut(hash).for_each(StoredEntry::close);
+            entry.close();
         }
     }
 
@@ -513,7 +510,7 @@ impl ShardState {
             self.move_due(slot, hash, old_due, due);
         }
         if is_queued {
-            self.enqueue(digest);
+            self.enqueue(digest, Visit::First);
         }
     }
 

@@ -51,7 +51,7 @@ fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 3] {
     }
 
     let count = u64::from(profile.has_data());
-    let bytes = count * (customer.len() + profile.weight()) as u64;
+    let bytes = count * profile.resident_bytes(customer) as u64;
     let keyed = profile.keyed_bytes();
     if profile.visitor.is_none() {
         return [

@@ -262,7 +262,7 @@ impl Profile {
             self.exposures.insert(moved(seen));
         }
 
-        let mut values = self.interactions.iter_mut().flat_map(|history| &mut history.impression_values);
+        let mut values = self.interactions.iter_mut().flat_map(|history| history.impression_values.iter_mut());
         if let Some((seen, _)) = values.find(|(seen, _)| is_meant(seen)) {
             *seen = moved(*seen);
         }
@@ -270,7 +270,7 @@ impl Profile {
 
     /// Changes the place of an outcome's entry in the history.
     fn move_record(&mut self, outcome: OutcomeKey, at: Timestamp, (from, to): (Dimensions, Dimensions)) {
-        let records = self.interactions.iter_mut().flat_map(|history| &mut history.outcomes);
+        let records = self.interactions.iter_mut().flat_map(|history| history.outcomes.iter_mut());
         let mut alike = records.filter(|known| (known.at, known.offer, known.outcome) == (at, from.offer, outcome));
         let place = (from.channel, from.placement);
 

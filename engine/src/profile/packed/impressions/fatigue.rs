@@ -5,11 +5,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use bincode::de::Decoder;
-use bincode::enc::Encoder;
-use bincode::error::{DecodeError, EncodeError};
-use bincode::{Decode, Encode};
-
 use super::{Impressions, Sealed};
 use crate::keys::OfferKey;
 use crate::profile::state::Exposure;
@@ -125,16 +120,3 @@ impl Clone for DecayedSums {
         DecayedSums(Mutex::new(self.lock().clone()))
     }
 }
-
-impl Encode for DecayedSums {
-    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
-        Ok(())
-    }
-}
-
-impl<C> Decode<C> for DecayedSums {
-    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(DecayedSums::default())
-    }
-}
-bincode::impl_borrow_decode!(DecayedSums);

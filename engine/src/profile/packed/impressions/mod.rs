@@ -5,10 +5,12 @@ mod fatigue;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bincode::de::Decoder;
-use bincode::error::DecodeError;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use self::chunk::{Chunk, Row};
@@ -26,7 +28,7 @@ const OPEN_MAX: usize = 32;
 const CHUNK_MAX: usize = 128;
 
 /// The size of [`Sealed`] in its `Arc`. Replicas must agree on weights, and the size of a mutex depends on the platform.
-const SEALED_BYTES: usize = 96;
+const SEALED_BYTES: usize = 112;
 
 const EARLIEST: Timestamp = Timestamp(i64::MIN);
 
@@ -39,11 +41,15 @@ pub struct Impressions {
 }
 
 /// The older impressions. There is at least one.
-#[derive(Clone, Debug, Default, Encode, Decode)]
+#[derive(Clone, Debug, Default)]
 struct Sealed {
     /// The kinds that the rows refer to. `None` is a free place.
     kinds: Vec<Option<Kind>>,
     chunks: Vec<Chunk>,
+    /// The number of rows in all chunks.
+    length: usize,
+    /// The weight of all chunks, in bytes.
+    chunk_bytes: usize,
     sums: DecayedSums,
 }
 
@@ -68,9 +74,9 @@ impl Kind {
 }
 
 impl Impressions {
-    /// Returns the number of impressions. O(chunks).
+    /// Returns the number of impressions. O(1).
     pub fn len(&self) -> usize {
-        self.open.len() + self.chunks().iter().map(Chunk::len).sum::<usize>()
+        self.open.len() + self.sealed.as_ref().map_or(0, |sealed| sealed.length)
     }
 
     /// Returns true if there are no impressions.
@@ -78,14 +84,20 @@ impl Impressions {
         self.open.is_empty() && self.sealed.is_none()
     }
 
-    /// Returns the size of the impressions in memory, in bytes. O(chunks).
+    /// Returns the size of the impressions in memory, in bytes. O(1).
     pub fn weight(&self) -> usize {
         size_of_val(&*self.open) + self.sealed.as_ref().map_or(0, |sealed| sealed.weight())
     }
 
-    /// Returns the bytes by which a plain list with `item_bytes` for each impression exceeds the weight. O(chunks).
+    /// Returns the bytes by which a plain list with `item_bytes` for each impression exceeds the weight. O(1).
     pub(crate) fn saved_bytes(&self, item_bytes: usize) -> usize {
         (self.len() * item_bytes).saturating_sub(self.weight())
+    }
+
+    /// Returns about how many bytes of the weight the encoding does not need. The chunks are packed already. O(1).
+    pub(crate) fn saved_by_packing(&self) -> usize {
+        let of_kinds = self.sealed.as_ref().map_or(0, |sealed| size_of_val(&*sealed.kinds));
+        (size_of_val(&*self.open) + of_kinds) / 2
     }
 
     fn chunks(&self) -> &[Chunk] {
@@ -137,7 +149,12 @@ impl Impressions {
         match window.start(now) {
             None => self.kinds().filter(|kind| is_counted(&kind.last)).map(|kind| u64::from(kind.count.get())).sum(),
             Some(start) => {
-                self.since(start).filter(|seen| is_counted(seen) && window.contains(seen.at(), now)).count() as u64
+                let of_open = self.open.iter().filter(|seen| is_counted(seen) && window.contains(seen.at(), now));
+                let of_sealed = self.sealed.as_ref().map_or(0, |sealed| {
+                    let is_meant = |row: &Row| sealed.kinds[row.kind].is_some_and(|kind| is_counted(&kind.last));
+                    sealed.rows_since(start).filter(|row| window.contains(row.at, now)).filter(is_meant).count()
+                });
+                (of_open.count() + of_sealed) as u64
             }
         }
     }
@@ -184,6 +201,24 @@ impl Impressions {
 }
 
 impl Sealed {
+    fn new(kinds: Vec<Option<Kind>>, chunks: Vec<Chunk>) -> Self {
+        let mut sealed = Sealed { kinds, chunks, ..Sealed::default() };
+        sealed.measure();
+        sealed
+    }
+
+    fn measure(&mut self) {
+        self.length = self.chunks.iter().map(Chunk::len).sum();
+        self.chunk_bytes = self.chunks.iter().map(Chunk::weight).sum();
+    }
+
+    /// Replaces some chunks with `rows`, in chunks of this `length`.
+    fn replace_chunks(&mut self, places: Range<usize>, rows: &[Row], length: usize) {
+        self.chunks.splice(places, rows.chunks(length).filter_map(Chunk::of));
+        self.chunks.shrink_to_fit();
+        self.measure();
+    }
+
     fn kinds(&self) -> impl Iterator<Item = Kind> {
         self.kinds.iter().flatten().copied()
     }
@@ -193,7 +228,7 @@ impl Sealed {
     }
 
     fn weight(&self) -> usize {
-        SEALED_BYTES + size_of_val(&*self.kinds) + self.chunks.iter().map(Chunk::weight).sum::<usize>()
+        SEALED_BYTES + size_of_val(&*self.kinds) + self.chunk_bytes
     }
 
     fn exposure(&self, row: Row) -> Option<Exposure> {
@@ -239,8 +274,7 @@ impl Sealed {
 
         // Even halves leave room for further old impressions. A history that only grows fills its chunks.
         let length = if is_at_end || rows.len() <= CHUNK_MAX { CHUNK_MAX } else { rows.len().div_ceil(2) };
-        self.chunks.splice(changed, rows.chunks(length).filter_map(Chunk::of));
-        self.chunks.shrink_to_fit();
+        self.replace_chunks(changed, &rows, length);
         self.kinds.shrink_to_fit();
         self.sums = DecayedSums::default();
     }
@@ -256,7 +290,7 @@ impl Sealed {
         let removed = Vec::from_iter(rows.extract_if(.., is_removed));
         let Some(newest) = removed.last() else { return };
 
-        self.chunks.splice(first..end, rows.chunks(CHUNK_MAX).filter_map(Chunk::of));
+        self.replace_chunks(first..end, &rows, CHUNK_MAX);
         self.sums.forget_reaching(anchor.since_ms(newest.at));
         self.subtract_from_kinds(&removed);
     }
@@ -315,7 +349,7 @@ impl FromIterator<Exposure> for Impressions {
         }
 
         let chunks = Vec::from_iter(rows.chunks(CHUNK_MAX).filter_map(Chunk::of));
-        let sealed = Sealed { kinds: kinds.into_iter().map(Some).collect(), chunks, sums: DecayedSums::default() };
+        let sealed = Sealed::new(kinds.into_iter().map(Some).collect(), chunks);
         Impressions { sealed: (!older.is_empty()).then(|| Arc::new(sealed)), open: open.into() }
     }
 }
@@ -327,6 +361,20 @@ impl PartialEq for Impressions {
             return self.open == other.open;
         }
         self.iter().eq(other.iter())
+    }
+}
+
+impl Encode for Sealed {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.kinds.encode(encoder)?;
+        self.chunks.encode(encoder)
+    }
+}
+
+impl<C> Decode<C> for Sealed {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (kinds, chunks) = Decode::decode(decoder)?;
+        Ok(Sealed::new(kinds, chunks))
     }
 }
 

@@ -2,10 +2,12 @@
 
 mod fuzz;
 
+use std::collections::BTreeMap;
+
 use proptest::prelude::*;
 
 use super::impressions::Impressions;
-use super::values::Values;
+use super::values::{PackedValue, Values};
 use crate::codec::{decode, encode, encoded_len};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, Symbol};
 use crate::primitives::counting::Window;
@@ -99,6 +101,7 @@ fn compare(packed: &Impressions, plain: &[Exposure], half_life_ms: f64, answered
     assert_eq!(*packed, plain.iter().copied().collect());
 
     let uncached: Impressions = decode("impressions", &encode(packed)).unwrap();
+    assert_eq!(packed.weight(), uncached.weight());
     let last = packed.last_at().unwrap_or(START);
     let middle = plain.get(plain.len() / 2).map_or(START, Exposure::at);
     for (offer, now) in (0..8).map(OfferKey).zip([last, middle, last.plus_ms(DAY_MS)].into_iter().cycle()) {
@@ -137,6 +140,23 @@ proptest! {
             prop_assert_eq!(packed.get(*symbol), Some(value.clone()));
             prop_assert_eq!(in_place.encoded_len(), encoded_len(value));
         }
+    }
+
+    #[test]
+    fn a_patch_in_place_equals_a_merge_patch_of_plain_values(
+        before in prop::collection::btree_map((0..12_u32).prop_map(Symbol), value(), 0..8),
+        patch in prop::collection::btree_map((0..12_u32).prop_map(Symbol), value(), 0..8),
+    ) {
+        let mut expected: BTreeMap<Symbol, Value> = before.clone();
+        for (symbol, change) in &patch {
+            let old = expected.remove(symbol).unwrap_or_default();
+            expected.extend((!change.is_null()).then(|| (*symbol, old.merge_patch(change))));
+        }
+
+        let encoded = Vec::from_iter(patch.values().map(encode));
+        let in_place = encoded.iter().map(|bytes| PackedValue::decode_next(&mut bytes.as_slice()).unwrap());
+        let changes = Vec::from_iter(patch.keys().copied().zip(in_place));
+        prop_assert_eq!(Values::from_iter(before).patched(&changes, false), Values::from_iter(expected));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::*;
-use crate::limits::OPEN_PROFILES_PER_SLOT;
+use crate::limits::{OPEN_NEWCOMERS_PER_SLOT, OPEN_RETURNERS_PER_SLOT};
 use crate::profile::apply::apply_logged;
 use crate::profile::command::decision::PropositionKind;
 use crate::profile::records::RecordBody;
@@ -115,7 +115,7 @@ fn the_log_has_the_kind_of_each_proposition_and_its_score_after_pacing() {
 
 #[test]
 fn the_form_of_a_profile_changes_no_result_and_few_profiles_stay_open() {
-    const PROFILES: usize = 3 * OPEN_PROFILES_PER_SLOT;
+    const PROFILES: usize = 3 * OPEN_RETURNERS_PER_SLOT;
     let id = |number: u32| ProfileId { tenant: ann().tenant, customer: CustomerId::new(format!("c{number}")) };
     let is_in_slot = |id: &ProfileId| SlotKey::default().slot(&id.tenant, &id.customer.0) == Slot(0);
     let ids = Vec::from_iter((0..).map(id).filter(is_in_slot).take(PROFILES));
@@ -123,20 +123,48 @@ fn the_form_of_a_profile_changes_no_result_and_few_profiles_stay_open() {
 
     let mut fixture = Fixture::new();
     fixture.state = ShardState::holding(SlotKey::default(), [Slot(0)].into_iter().collect());
-    for (decision, ProfileId { tenant, customer }) in (0..).zip(ids.iter().chain(&ids[..10]).cloned()) {
+    let visits = ids[..20].iter().chain(&ids[..10]).chain(&ids[20..]);
+    for (decision, ProfileId { tenant, customer }) in (0..).zip(visits.cloned()) {
         let shown = vec![proposition(1, vec![fixture.own(9, Window::Lifetime)])];
         took(fixture.taking(Take { tenant, customer, ..fixture.take(decision, shown) }));
         fixture.wait(1);
     }
-    assert!(is_open(&fixture.state, &ids[9]) && !is_open(&fixture.state, &ids[10]));
+    let expected = Vec::from_iter(ids[..10].iter().chain(&ids[PROFILES - OPEN_NEWCOMERS_PER_SLOT..]));
+    assert_eq!(Vec::from_iter(ids.iter().filter(|id| is_open(&fixture.state, id))), expected);
 
     let mut other = fixture.state.clone();
     ids[10..50].iter().for_each(|id| other.open(&id.tenant, &id.customer));
     assert!(!is_open(&other, &ids[9]));
-    assert!(ids.iter().filter(|id| is_open(&other, id)).count() <= OPEN_PROFILES_PER_SLOT);
+    assert!(ids.iter().filter(|id| is_open(&other, id)).count() <= OPEN_RETURNERS_PER_SLOT + OPEN_NEWCOMERS_PER_SLOT);
     assert_eq!(other.hash(), fixture.state.hash());
 
-    let due = other.next_due().unwrap().plus_ms(20);
+    let due = other.next_due().unwrap().plus_ms(30);
     assert_eq!(other.due(due).profiles.len(), 21);
     assert_eq!(other.due(due), fixture.state.due(due));
+}
+
+#[test]
+fn a_quota_counts_about_the_bytes_that_an_idle_profile_takes() {
+    // The table's entry with its spare room, and the counters of an `Arc`.
+    const PLACE_BYTES: usize = 40;
+
+    let check = |state: &ShardState| {
+        let real = PLACE_BYTES + crate::codec::encoded_len(&(0, &ann().customer, &*state.profile(&ann()).unwrap()));
+        let counted = state.usage(&ann().tenant).bytes() as usize;
+        assert!((real * 9 / 10..2 * real).contains(&counted), "{real} bytes count as {counted}");
+    };
+
+    let mut fixture = Fixture::new();
+    for decision in 0..6 {
+        let shown = (1..=3).map(|rank| proposition(rank, vec![fixture.own(99, Window::Lifetime)]));
+        took(fixture.taking(fixture.take(decision, shown.collect())));
+        check(&fixture.state);
+    }
+
+    let shown = fixture.ann().offer_facts().propositions()[0].shown;
+    for count in [5, 31, 40, 600] {
+        let exposures = (0..count).map(|hour| shown.moved_to(Timestamp(hour * 3_600_001))).collect();
+        fixture.state.put_profile(&ann(), Profile { exposures, written_at: fixture.now, ..Profile::default() });
+        check(&fixture.state);
+    }
 }
