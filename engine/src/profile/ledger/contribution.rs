@@ -53,7 +53,8 @@ pub enum OrderError {
     /// The call would change the counts of an order whose facts were erased with its customer.
     #[error(
         "names an order that was erased with its customer, and can no longer be refunded or corrected; \
-         do not send this call again"
+         the reports keep what they have counted for it, even if only a page had reported it; do not send this call \
+         again"
     )]
     Erased,
 }

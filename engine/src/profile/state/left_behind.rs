@@ -15,6 +15,9 @@ use crate::profile::state::Profile;
 use crate::profile::state::merges::{Merges, MovedOrder};
 use crate::profile::store::access::{ProfileId, StateReader};
 
+/// Takes the place of an erased person's keyed hash in a moved order.
+const ERASED_PERSON: u64 = 0;
+
 impl Profile {
     /// Checks that the order with this id has not gone to another profile while this id was linked to it.
     ///
@@ -59,11 +62,21 @@ impl<L: StateReader> Draft<'_, L> {
         profile.refuse_moved(moved, (&id.tenant, &self.reader().share().key), self.trust == Trust::Key)
     }
 
-    /// Drops the orders that the id's person has, because that person is erased. Their suppression takes over.
+    /// Forgets that the id's person has its moved orders, because that person is erased.
+    ///
+    /// An alias drops them, because it inherits all erased orders. A device inherits only some, until its next sign-in,
+    /// so it keeps the hashes without the person.
     pub(crate) fn forget_moved_orders(&self, id: &ProfileId, profile: &mut Profile) {
         let Some(person) = profile.away().map(|away| self.digest_of_person(&id.tenant, &away.into)) else { return };
         let merges = &mut profile.interactions.get_or_insert_default().merges;
-        merges.change(|known| known.moved_orders.retain(|order| order.person != person));
+        merges.change(|known| {
+            if id.customer.is_visitor() {
+                let of_person = known.moved_orders.iter_mut().filter(|order| order.person == person);
+                of_person.for_each(|order| order.person = ERASED_PERSON);
+            } else {
+                known.moved_orders.retain(|order| order.person != person);
+            }
+        });
     }
 
     /// Notes what a call under a linked id is about to store in the person's profile.

@@ -380,6 +380,31 @@ async fn an_erased_order_of_a_page_never_hides_a_servers_report() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_order_of_a_device_counts_once_after_the_erasure_of_its_user() {
+    for (is_from_page, has_next_user) in [(true, false), (true, true), (false, true)] {
+        let shop = Shop::tracking(json!([])).await;
+        let device = r#"{"from": "visitor:web:eve"}"#;
+        let report = json!({"customerId": "visitor:web:eve", "offerId": "Bike", "outcome": "conversion",
+            "orderId": "eve", "conversionValue": 80, "idempotencyKey": "1"});
+        if is_from_page {
+            shop.visitor_buys("eve", 80).await;
+        } else {
+            assert_eq!(shop.as_server(&[order("visitor:web:eve", "eve", 80)]).await, ALL_ACCEPTED);
+        }
+
+        shop.node.ok("POST", "/api/v1/profiles/ann/merge", device).await;
+        shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+        shop.node.clock.advance(Duration::from_secs(60));
+        if has_next_user {
+            shop.node.ok("POST", "/api/v1/profiles/ben/merge", device).await;
+        }
+
+        assert_eq!(shop.node.call("POST", "/api/v1/respond", &report.to_string()).await.status, 400);
+        assert_eq!(shop.rows("", &["conversions", "revenue"]).await, json!([[1, 80]]), "{is_from_page}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_page_dates_an_order_back_only_as_far_as_its_server_does() {
     for (timestamp, expected) in [("2026-06-01T12:01:00Z", 1), ("2026-06-01T12:00:00Z", 0)] {
         let shop = Shop::tracking(json!([])).await;
