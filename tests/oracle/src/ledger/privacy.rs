@@ -73,12 +73,15 @@ impl Ledger {
     fn doubles_erased_order(&self, merge: Entry) -> bool {
         let Fact::Merge { from } = merge.fact else { return false };
         let buyers = |id| {
-            self.entries_of(id).filter_map(|entry| match entry.fact {
+            let traces = self.entries_of(id).filter_map(|entry| match entry.fact {
                 Fact::Erased(Trace::Buyer(order, buyer)) => Some((order, buyer)),
                 _ => None,
-            })
+            });
+            BTreeSet::from_iter(traces)
         };
-        buyers(from).any(|own| buyers(merge.customer).any(|other| own.0 == other.0 && own.1 != other.1))
+
+        let of_target = buyers(merge.customer);
+        buyers(from).iter().any(|own| of_target.iter().any(|other| own.0 == other.0 && own.1 != other.1))
     }
 
     /// Returns true if the entry is a merge that the product may refuse because of an erased order.
@@ -157,8 +160,11 @@ impl Ledger {
 
         self.entries.retain(|entry| !own.contains(entry));
         self.erased.push(own);
+
+        // Merged ids have the same traces, so each further erasure would multiply them.
+        let distinct = kept.iter().enumerate().filter(|(place, fact)| !kept[..*place].contains(fact));
         for customer in ids {
-            self.entries.extend(kept.iter().map(|&fact| Entry { customer, fact, ..erasure }));
+            self.entries.extend(distinct.clone().map(|(_, &fact)| Entry { customer, fact, ..erasure }));
         }
     }
 
