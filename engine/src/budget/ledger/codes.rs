@@ -108,7 +108,19 @@ impl Given {
     /// Returns the numbers that came back, now that the shard's total of returned units is `returned`.
     pub(super) fn take_numbers_back(&mut self, returned: u64) -> Option<(u64, u64)> {
         let (first, end) = self.numbers;
-        self.numbers.1 -= returned.saturating_sub(self.returned_seen).min(end - first);
+        let length = end.saturating_sub(first);
+        self.numbers.1 -= returned.saturating_sub(self.returned_seen).min(length);
         (self.numbers.1 < end).then_some((self.numbers.1, end))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_range_that_ends_before_its_start_returns_no_numbers() {
+        let mut given = Given { numbers: (5, 1), ..Given::default() };
+        assert_eq!(given.take_numbers_back(3), None);
     }
 }
