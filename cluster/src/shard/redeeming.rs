@@ -38,11 +38,6 @@ impl ShardLeader {
         if let Some(Err(refusal)) = subject.profile.map(|profile| profile.check_active(now)) {
             return after_commit(read, Err(refused(&refusal)));
         }
-        if let Some((profile, order_id)) = subject.profile.zip(code.call.step.order_id())
-            && let Err(refusal) = profile.check_order_is_own(order_id, (&id.tenant, &secret), true)
-        {
-            return after_commit(read, Err(refused(&refusal)));
-        }
 
         let customer = secret.digest(&id.tenant, &id.customer.0);
         let blocked_until = code.call.blocked_until.max(self.failed_tries.blocked_until(customer, now));
@@ -54,6 +49,14 @@ impl ShardLeader {
         let at = &Moment { now, frame };
         let situation = Situation { snapshot: &view.snapshot, subject, escrow, learned, request, at };
         let planned = guarded(|| Ok(situation.plan_code(&call, (&view.catalog, &secret), binding)));
+
+        // A merge may have brought another customer's redemption for a moved order, which can be refunded here.
+        let is_own_refund = matches!(call.step, CodeStep::Refund(_)) && matches!(planned, Ok(Ok(_)));
+        if let Some((profile, order_id)) = subject.profile.zip(call.step.order_id()).filter(|_| !is_own_refund)
+            && let Err(refusal) = profile.check_order_is_own(order_id, (&id.tenant, &secret), true)
+        {
+            return after_commit(read, Err(refused(&refusal)));
+        }
 
         let answer = match planned.inspect_err(|_| self.panicked("checking a promotion code"))? {
             Ok((accepted, Some(op))) => return Ok(Step::Code(op, in_force.revision, Box::new(accepted))),

@@ -3,8 +3,6 @@
 //! Each step names its merge and checks the profile's progress, so a repeated, late or reordered step changes nothing.
 //! The exception is [`MergeStep::Expect`], which callers must not repeat.
 
-use std::collections::BTreeSet;
-
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -17,15 +15,12 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
-use crate::profile::ledger::fact_set::FactSet;
-use crate::profile::ledger::facts::{Order, UnitState};
+use crate::profile::ledger::facts::UnitState;
 use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::packed::values::Values;
 use crate::profile::records::RecordBody;
-use crate::profile::state::merges::{
-    Arrival, Arriving, Away, Leaving, LoggedId, MergeId, Merges, MovedOrder, SealedUnits, unlink,
-};
-use crate::profile::state::suppression::{ErasedOrder, Heirs};
+use crate::profile::state::merges::{Arrival, Arriving, Away, Leaving, LoggedId, MergeId, Merges, SealedUnits, unlink};
+use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::shard::ShardState;
@@ -98,15 +93,6 @@ pub enum MergeSide {
     Target,
 }
 
-/// Returns the hash and the expiry of each order that a merge takes from its source, including the erased ones.
-/// The erased orders of a device's earlier user go to nobody.
-fn moving_orders(orders: &FactSet, erased: &[ErasedOrder]) -> impl Iterator<Item = (u64, Timestamp)> {
-    let stored = orders.iter().filter(|order| !order.id.is_empty());
-    let erased = erased.iter().filter(|order| order.heirs != Heirs::Nobody);
-    let of_stored = stored.map(|order| (Order::hash_of(&order.id, None), order.until));
-    of_stored.chain(erased.map(|order| (order.hash, order.until)))
-}
-
 /// An unfinished merge, as a shard's leader sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OpenMerge {
@@ -176,9 +162,7 @@ impl ProfileTransfer {
         let named = |values: &Values| values.unpacked().map(|(symbol, value)| (name(&symbol), value)).collect();
         let mut interactions = profile.interactions.clone();
         if let Some(interactions) = &mut interactions {
-            interactions.merges = Merges::default();
-            let inherited = profile.erased_orders().iter().filter(|order| order.heirs != Heirs::Nobody);
-            interactions.add_erased_orders(&Vec::from_iter(inherited.copied()));
+            interactions.merges = interactions.merges_for_target();
         }
         ProfileTransfer {
             attributes: named(&profile.attributes),
@@ -406,11 +390,12 @@ impl<L: StateReader> Draft<'_, L> {
         if self.trust != Trust::Key && profile.interactions.get_or_insert_default().exceeds_page_orders_with(&orders) {
             return Err(Refusal::ProfileTooLarge);
         }
-        if let Some((target, source)) = profile.interactions.as_ref().zip(other.interactions.as_ref()) {
+        let hash = self.digest_of_person(&merge.tenant, &from);
+        if let Some((target, source)) = profile.interactions.as_mut().zip(other.interactions.as_ref()) {
             target.check_erased_orders(source).map_err(Refusal::Unmergeable)?;
+            target.take_back_orders(source, hash);
         }
 
-        let returned: BTreeSet<u64> = moving_orders(&orders, other.erased_orders()).map(|(hash, _)| hash).collect();
         let sides = [&*profile, &other].map(Profile::unnamed_outcomes);
         let uplift = profile.take_in(other, key_scope(&from))?;
         self.tally(&merge.tenant, uplift.into_iter().map(TallyUpdate::Contribution));
@@ -432,7 +417,6 @@ impl<L: StateReader> Draft<'_, L> {
         self.merge_receipts(profile, &receipts);
         self.follow_links(&id, profile);
 
-        let hash = self.reader().share().key.digest(&merge.tenant, &from.0);
         // The clock of the source's shard may be ahead.
         let own = LoggedId { hash, after: transfer.merged_before, through: self.now().max(transfer.sealed_at) };
         // The same id may have come before, and have been used anew since.
@@ -441,7 +425,6 @@ impl<L: StateReader> Draft<'_, L> {
             let inherited = transfer.arrivals.iter().filter(|arrival| arrival.from != merge.customer);
             known.arrivals.extend(inherited.map(|arrival| Arrival { via: Some(merge.merge), ..arrival.clone() }));
             known.former_ids.extend(transfer.former_ids.iter().chain([&own]));
-            known.moved_orders.retain(|order| !returned.contains(&order.hash));
         });
         if profile.merges().is_some_and(Merges::is_over_limit) {
             return Err(Refusal::Unmergeable(Unmergeable::TooMany));
@@ -471,12 +454,9 @@ impl<L: StateReader> Draft<'_, L> {
         let now = self.now();
         let is_device = id.customer.is_visitor();
         let until = if is_device { now.plus_ms(MERGED_MS) } else { Timestamp::FOREVER };
-        let InteractionHistory { mut merges, opt_outs, orders, .. } = *history;
-        if let Some(person) = merges.away().map(|away| self.digest_of_person(&id.tenant, &away.into)) {
-            let moved = Vec::from_iter(moving_orders(&orders, merges.erased_orders()));
-            merges.change(|known| known.erased_orders.clear());
-            merges.add_moved_orders(moved.into_iter().map(|(hash, until)| MovedOrder { hash, until, person }));
-        }
+        let person = history.merges.away().map(|away| self.digest_of_person(&id.tenant, &away.into));
+        let moved_orders = person.map(|person| history.moved_orders_after_leaving(person)).unwrap_or_default();
+        let InteractionHistory { merges, opt_outs, .. } = *history;
 
         let leaving = Leaving::Gone(until, opt_outs);
         let away = merges.away().map(|away| Away { merged_before: now, leaving, ..away.clone() });
@@ -485,7 +465,7 @@ impl<L: StateReader> Draft<'_, L> {
         profile.interactions.get_or_insert_default().merges.change(|known| {
             known.away = away;
             known.ended_links = merges.ended_links().to_vec();
-            known.moved_orders = merges.moved_orders().to_vec();
+            known.moved_orders = moved_orders;
         });
     }
 
@@ -507,13 +487,15 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     fn redirect(&self, id: &ProfileId, profile: &mut Profile, from: &CustomerId, into: &CustomerId) {
-        let [old, new] = [from, into].map(|person| self.digest_of_person(&id.tenant, person));
+        let person = self.digest_of_person(&id.tenant, into);
         let has_left_for = |away: &Away| away.into == *from && !matches!(away.leaving, Leaving::Sealed(_));
         profile.interactions.get_or_insert_default().merges.change(|known| {
             if let Some(away) = known.away.as_mut().filter(|away| has_left_for(away)) {
                 away.into = into.clone();
                 away.at = self.now();
-                known.moved_orders.iter_mut().filter(|order| order.person == old).for_each(|order| order.person = new);
+                for order in known.moved_orders.iter_mut().filter(|order| order.is_of_last_link) {
+                    order.person = person;
+                }
             }
         });
     }

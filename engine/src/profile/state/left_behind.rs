@@ -1,6 +1,11 @@
 //! What a merged id remembers of its calls, so that they still hold after its link has ended (docs/adr/0079).
 //!
 //! The id keeps its own copy of an opt-out. Of an order, it keeps a hash and the person who has the order.
+//!
+//! Law "Once per id": an order that was accepted under an id never counts under that id again. So before it expires,
+//! a hash leaves the id only when the order comes back, with its facts or as an erased order.
+
+use std::collections::BTreeSet;
 
 use crate::keys::{CustomerId, OptOut, TenantId};
 use crate::limits::INTERACTIONS_PER_PROFILE;
@@ -11,9 +16,11 @@ use crate::profile::command::trust::Trust;
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::facts::Order;
 use crate::profile::slots::SlotKey;
-use crate::profile::state::Profile;
 use crate::profile::state::merges::{Merges, MovedOrder};
+use crate::profile::state::suppression::Heirs;
+use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
+use crate::time::Timestamp;
 
 /// Takes the place of an erased person's keyed hash in a moved order.
 const ERASED_PERSON: u64 = 0;
@@ -30,17 +37,7 @@ impl Profile {
         (tenant, secret): (&TenantId, &SlotKey),
         may_follow: bool,
     ) -> Result<(), Refusal> {
-        let moved = self.merges().and_then(|merges| merges.moved_order(order_id));
-        self.refuse_moved(moved, (tenant, secret), may_follow)
-    }
-
-    fn refuse_moved(
-        &self,
-        moved: Option<&MovedOrder>,
-        (tenant, secret): (&TenantId, &SlotKey),
-        may_follow: bool,
-    ) -> Result<(), Refusal> {
-        let Some(moved) = moved else { return Ok(()) };
+        let Some(moved) = self.merges().and_then(|merges| merges.moved_order(order_id)) else { return Ok(()) };
 
         let last_person = self.away().map(|away| &away.into);
         match last_person.filter(|person| may_follow && secret.digest(tenant, &person.0) == moved.person) {
@@ -57,24 +54,26 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Like [`Profile::check_order_is_own`], for a live call. Only a server may reach the id's earlier user.
     pub(crate) fn check_order_is_own(&self, id: &ProfileId, profile: &Profile, order: &Order) -> Result<(), Refusal> {
-        let find = |merges| Merges::moved_order(merges, &order.id).or_else(|| merges.moved_by_hash(order.hash));
-        let moved = profile.merges().and_then(find);
-        profile.refuse_moved(moved, (&id.tenant, &self.reader().share().key), self.trust == Trust::Key)
+        // A merge may have brought another customer's copy of the order, which has counted too.
+        if order.is_refund() && profile.order(order.hash).is_some_and(|own| own.reports().next().is_some()) {
+            return Ok(());
+        }
+
+        profile.check_order_is_own(&order.id, (&id.tenant, &self.reader().share().key), self.trust == Trust::Key)
     }
 
     /// Forgets that the id's person has its moved orders, because that person is erased.
     ///
-    /// An alias drops them, because it inherits all erased orders. A device inherits only some, until its next sign-in,
-    /// so it keeps the hashes without the person.
+    /// An alias drops those of its last link, because it inherits them as erased orders. The others stay without the person.
     pub(crate) fn forget_moved_orders(&self, id: &ProfileId, profile: &mut Profile) {
         let Some(person) = profile.away().map(|away| self.digest_of_person(&id.tenant, &away.into)) else { return };
-        let merges = &mut profile.interactions.get_or_insert_default().merges;
-        merges.change(|known| {
-            if id.customer.is_visitor() {
-                let of_person = known.moved_orders.iter_mut().filter(|order| order.person == person);
-                of_person.for_each(|order| order.person = ERASED_PERSON);
-            } else {
-                known.moved_orders.retain(|order| order.person != person);
+        let is_alias = !id.customer.is_visitor();
+
+        profile.interactions.get_or_insert_default().merges.change(|known| {
+            known.moved_orders.retain(|order| !(is_alias && order.is_of_last_link));
+            for order in known.moved_orders.iter_mut().filter(|order| order.person == person) {
+                order.person = ERASED_PERSON;
+                order.is_of_last_link = false;
             }
         });
     }
@@ -94,7 +93,7 @@ impl<L: StateReader> Draft<'_, L> {
             if left.orders.iter().any(|(hash, _)| is_of_another(*hash)) {
                 return Err(OrderError::Moved.into());
             }
-            merges.add_moved_orders(left.orders.iter().map(|&(hash, until)| MovedOrder { hash, until, person }));
+            merges.add_moved_orders(left.orders.iter().map(|&order| MovedOrder::new(order, person)));
         }
 
         left.opt_outs.iter().for_each(|opt_out| profile.add_own_opt_out(*opt_out));
@@ -112,6 +111,61 @@ impl Profile {
         if !history.merges.keep_in_alias(opt_out) {
             history.bar(opt_out);
         }
+    }
+}
+
+impl MovedOrder {
+    /// Returns an order that goes to `person` through the id's last link.
+    fn new((hash, until): (u64, Timestamp), person: u64) -> Self {
+        MovedOrder { hash, until, person, is_of_last_link: true }
+    }
+}
+
+impl InteractionHistory {
+    /// Returns the hash and the expiry of each order that a merge takes from this history, including the erased ones.
+    fn moving_orders(&self) -> impl Iterator<Item = (u64, Timestamp)> {
+        let stored = self.orders.iter().filter(|order| !order.id.is_empty());
+        let erased = self.merges.erased_orders().iter().filter(|order| order.heirs != Heirs::Nobody);
+        let of_stored = stored.map(|order| (Order::hash_of(&order.id, None), order.until));
+        of_stored.chain(erased.map(|order| (order.id_hash, order.until)))
+    }
+
+    /// Returns the moved orders of the id after this history has gone to `person`, sorted by hash.
+    pub(crate) fn moved_orders_after_leaving(&self, person: u64) -> Vec<MovedOrder> {
+        let earlier = self.merges.moved_orders().iter().copied();
+        let of_erased_user = self.merges.erased_orders().iter().filter(|order| order.heirs == Heirs::Nobody);
+        let of_erased_user = of_erased_user.map(|order| MovedOrder::new((order.id_hash, order.until), ERASED_PERSON));
+
+        let mut merges = Merges::default();
+        merges.add_moved_orders(
+            earlier.chain(of_erased_user).map(|order| MovedOrder { is_of_last_link: false, ..order }),
+        );
+        merges.add_moved_orders(self.moving_orders().map(|order| MovedOrder::new(order, person)));
+        merges.moved_orders().to_vec()
+    }
+
+    /// Returns the merge records that go to a merge's target: the erased orders, and the moved orders of which this
+    /// history has only another customer's copy.
+    pub(crate) fn merges_for_target(&self) -> Merges {
+        let erased = self.merges.erased_orders().iter().filter(|order| order.heirs != Heirs::Nobody);
+        let copied = self.moving_orders().filter_map(|(hash, _)| self.merges.moved_by_hash(hash));
+
+        let mut merges = Merges::default();
+        merges.change(|known| known.erased_orders = erased.copied().collect());
+        merges.add_moved_orders(copied.copied());
+        merges
+    }
+
+    /// Forgets the moved orders that a merge brings back from `person`, whose history is `source`.
+    pub(crate) fn take_back_orders(&mut self, source: &InteractionHistory, person: u64) {
+        if self.merges.moved_orders().is_empty() {
+            return;
+        }
+
+        let brought = source.moving_orders().map(|(hash, _)| hash);
+        let returned: BTreeSet<u64> = brought.filter(|hash| source.merges.moved_by_hash(*hash).is_none()).collect();
+        let has_returned = |order: &MovedOrder| order.person == person && returned.contains(&order.hash);
+        self.merges.change(|known| known.moved_orders.retain(|order| !has_returned(order)));
     }
 }
 

@@ -45,12 +45,14 @@ pub(crate) struct Known {
 /// An order that was reported under a merged id, and that another profile has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct MovedOrder {
-    /// The hash of the `orderId`, which also stands for the order's redemptions. An erased redemption has its own hash.
+    /// The hash of the `orderId`, which also stands for the order's redemptions.
     pub(crate) hash: u64,
     /// The time at which the order's facts expire.
     pub(crate) until: Timestamp,
-    /// The keyed hash of the customer who has the order.
+    /// The keyed hash of a customer who has the order, or who remembers it as a moved order too.
     pub(crate) person: u64,
+    /// True if the order went through the id's last link. Only that link learns of the person's further merges.
+    pub(crate) is_of_last_link: bool,
 }
 
 impl Known {

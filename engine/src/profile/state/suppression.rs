@@ -44,6 +44,8 @@ pub fn parse_hashed_id(id: &str) -> Option<u64> {
 pub struct ErasedOrder {
     /// The key that the order's facts had.
     pub hash: u64,
+    /// The hash of the `orderId`. It differs from `hash` only for a redemption.
+    pub(crate) id_hash: u64,
     /// The time at which the order's facts would have expired.
     pub until: Timestamp,
     /// A hash of the order's refunds, salted with the erased `orderId`.
@@ -210,7 +212,9 @@ impl ErasedOrder {
             (false, true, Heirs::NoDevices | Heirs::Nobody) => return None,
         };
         let buyer = if order.is_redemption() { NO_BUYER } else { xxh3_64(&encode(&(&order.id, person))) as u32 };
-        Some(ErasedOrder { hash: order.hash, until: order.until, refunds: hash_of_refunds(order), buyer, kind, heirs })
+        let id_hash = Order::hash_of(&order.id, None);
+        let refunds = hash_of_refunds(order);
+        Some(ErasedOrder { hash: order.hash, id_hash, until: order.until, refunds, buyer, kind, heirs })
     }
 
     /// Returns the entry as a linked device keeps it; `None` if a device does not get it.

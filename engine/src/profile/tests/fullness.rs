@@ -625,6 +625,7 @@ fn a_profile_with_too_many_orders_still_takes_reserved_orders_and_early_refunds(
     let until = NOW.plus_ms(DAY_MS);
     let erased = (1..16_384).map(|hash| ErasedOrder {
         hash,
+        id_hash: hash,
         until,
         refunds: 0,
         buyer: 0,

@@ -345,8 +345,9 @@ fn what_a_merged_id_remembers_keeps_its_bytes() {
     let left = crate::profile::command::LeftBehind { opt_outs: Vec::new(), orders: vec![(3, Timestamp(5))] };
     assert_eq!(encode(&MergeStep::Remember(left)), [11, 0, 1, 3, 10]);
 
-    let moved = crate::profile::state::merges::MovedOrder { hash: 3, until: Timestamp(5), person: 7 };
-    assert_eq!(encode(&moved), [3, 10, 7]);
+    let moved =
+        crate::profile::state::merges::MovedOrder { hash: 3, until: Timestamp(5), person: 7, is_of_last_link: true };
+    assert_eq!(encode(&moved), [3, 10, 7, 1]);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The law "Person" of docs/adr/0079: all ids of a person act alike, and only an opt-in lifts an opt-out.
 
+mod once_per_id;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -500,6 +502,10 @@ async fn an_order_stays_with_its_customer_after_a_sign_out() {
     }
 }
 
+fn random_bytes(seed: u32) -> Vec<u8> {
+    (0..128).flat_map(|index| xxh3_64(format!("{seed} {index}").as_bytes()).to_le_bytes()).collect()
+}
+
 /// The state of one id in the model.
 #[derive(Default)]
 struct Id {
@@ -559,7 +565,8 @@ impl People {
             let known = self.0[target].orders.entry(order).or_default();
             *known = known.or(buyer);
         }
-        self.0[from].erased_orders.clear();
+        let of_erased_user = std::mem::take(&mut self.0[from].erased_orders);
+        self.0[from].moved_orders.extend(of_erased_user.keys());
 
         self.0[from].link = Some(target);
         for id in self.0.iter_mut().filter(|id| id.link == Some(from)) {
@@ -681,8 +688,7 @@ impl People {
 async fn all_ids_of_a_person_act_alike_and_only_an_opt_in_lifts_an_opt_out() {
     let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1000})).await;
     for seed in 0..soak(12) {
-        let bytes: Vec<u8> =
-            (0..128).flat_map(|index| xxh3_64(format!("{seed} {index}").as_bytes()).to_le_bytes()).collect();
+        let bytes = random_bytes(seed);
         let mut choices = Choices::new(&bytes);
         let ids = ["a", "b", "c", "d", "visitor:web:v", "visitor:web:w"];
         let mut people = People(ids.map(|id| Id { name: format!("{id}{seed}"), ..Id::default() }));

@@ -340,6 +340,7 @@ fn ticks_drop_the_hashes_of_erased_orders_and_keep_the_opt_outs() {
 
     let orders = [1, 2].map(|days: u8| ErasedOrder {
         hash: days.into(),
+        id_hash: days.into(),
         until: START.plus_ms(i64::from(days) * DAY_MS),
         refunds: 0,
         buyer: 0,
