@@ -360,6 +360,7 @@ impl<L: StateReader> Draft<'_, L> {
             merged_before,
             leaving: Leaving::Sealed(Box::new(units)),
         };
+        interactions.merges.begin_link(into, self.now());
         interactions.merges.replace_away(Some(away), self.now());
         let no_names = Symbols::default();
         let symbols = self.reader().symbols(&merge.tenant).map_or(&no_names, AsRef::as_ref);
@@ -391,7 +392,9 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::ProfileTooLarge);
         }
         let hash = self.digest_of_person(&merge.tenant, &from);
-        if let Some((target, source)) = profile.interactions.as_mut().zip(other.interactions.as_ref()) {
+        let target = profile.interactions.get_or_insert_default();
+        target.adopt_erased_orders();
+        if let Some(source) = &other.interactions {
             target.check_erased_orders(source).map_err(Refusal::Unmergeable)?;
             target.take_back_orders(source, hash);
         }
@@ -477,10 +480,13 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         match profile.check_active(self.now()) {
-            Ok(()) => profile.interactions.get_or_insert_default().merges.change(|known| known.away = None),
+            Ok(()) => {
+                self.forget_person(id, profile);
+                profile.interactions.get_or_insert_default().merges.change(|known| known.away = None);
+            }
             Err(Refusal::Moving) => {}
             Err(_) => {
-                self.forget_moved_orders(id, profile);
+                self.forget_person(id, profile);
                 *profile = profile.to_suppression(orders);
             }
         }
@@ -510,7 +516,11 @@ impl<L: StateReader> Draft<'_, L> {
     ) {
         let state = profile.check_active(self.now());
         if profile.is_empty() || state == Err(Refusal::Moved { into: person.clone() }) {
-            self.forget_moved_orders(id, profile);
+            // The alias inherits the orders of its link as erased orders.
+            let merges = &mut profile.interactions.get_or_insert_default().merges;
+            merges.change(|known| known.moved_orders.retain(|order| !order.is_of_last_link));
+            self.forget_person(id, profile);
+
             let replaced = std::mem::replace(profile, Profile::suppression(opt_outs, orders));
             profile.keep_links_of(&replaced);
         } else if state.is_ok() {

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use crate::keys::{CustomerId, OptOut, TenantId};
-use crate::limits::INTERACTIONS_PER_PROFILE;
+use crate::limits::{INTERACTIONS_PER_PROFILE, MERGED_MS};
 use crate::profile::apply::Refusal;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::LeftBehind;
@@ -16,14 +16,14 @@ use crate::profile::command::trust::Trust;
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::facts::Order;
 use crate::profile::slots::SlotKey;
-use crate::profile::state::merges::{Merges, MovedOrder};
+use crate::profile::state::merges::{Away, Merges, MovedOrder};
 use crate::profile::state::suppression::Heirs;
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::time::Timestamp;
 
-/// Takes the place of an erased person's keyed hash in a moved order.
-const ERASED_PERSON: u64 = 0;
+/// Takes the place of the person's keyed hash in a moved order, if that person is erased, or if two customers have the order.
+const NO_PERSON: u64 = 0;
 
 impl Profile {
     /// Checks that the order with this id has not gone to another profile while this id was linked to it.
@@ -62,20 +62,10 @@ impl<L: StateReader> Draft<'_, L> {
         profile.check_order_is_own(&order.id, (&id.tenant, &self.reader().share().key), self.trust == Trust::Key)
     }
 
-    /// Forgets that the id's person has its moved orders, because that person is erased.
-    ///
-    /// An alias drops those of its last link, because it inherits them as erased orders. The others stay without the person.
-    pub(crate) fn forget_moved_orders(&self, id: &ProfileId, profile: &mut Profile) {
+    /// Removes the id's person from its moved orders, because that person is erased.
+    pub(crate) fn forget_person(&self, id: &ProfileId, profile: &mut Profile) {
         let Some(person) = profile.away().map(|away| self.digest_of_person(&id.tenant, &away.into)) else { return };
-        let is_alias = !id.customer.is_visitor();
-
-        profile.interactions.get_or_insert_default().merges.change(|known| {
-            known.moved_orders.retain(|order| !(is_alias && order.is_of_last_link));
-            for order in known.moved_orders.iter_mut().filter(|order| order.person == person) {
-                order.person = ERASED_PERSON;
-                order.is_of_last_link = false;
-            }
-        });
+        profile.interactions.get_or_insert_default().merges.forget_person(|order| order.person == person);
     }
 
     /// Notes what a call under a linked id is about to store in the person's profile.
@@ -119,6 +109,10 @@ impl MovedOrder {
     fn new((hash, until): (u64, Timestamp), person: u64) -> Self {
         MovedOrder { hash, until, person, is_of_last_link: true }
     }
+
+    fn without_person(hash: u64, until: Timestamp) -> Self {
+        MovedOrder { hash, until, person: NO_PERSON, is_of_last_link: false }
+    }
 }
 
 impl InteractionHistory {
@@ -132,14 +126,13 @@ impl InteractionHistory {
 
     /// Returns the moved orders of the id after this history has gone to `person`, sorted by hash.
     pub(crate) fn moved_orders_after_leaving(&self, person: u64) -> Vec<MovedOrder> {
-        let earlier = self.merges.moved_orders().iter().copied();
+        let leaving: BTreeSet<u64> = self.moving_orders().map(|(hash, _)| hash).collect();
         let of_erased_user = self.merges.erased_orders().iter().filter(|order| order.heirs == Heirs::Nobody);
-        let of_erased_user = of_erased_user.map(|order| MovedOrder::new((order.id_hash, order.until), ERASED_PERSON));
+        let of_erased_user = of_erased_user.map(|order| MovedOrder::without_person(order.id_hash, order.until));
 
         let mut merges = Merges::default();
-        merges.add_moved_orders(
-            earlier.chain(of_erased_user).map(|order| MovedOrder { is_of_last_link: false, ..order }),
-        );
+        merges.add_moved_orders(self.merges.moved_orders().iter().copied().chain(of_erased_user));
+        merges.forget_person(|order| order.person != person && leaving.contains(&order.hash));
         merges.add_moved_orders(self.moving_orders().map(|order| MovedOrder::new(order, person)));
         merges.moved_orders().to_vec()
     }
@@ -170,6 +163,24 @@ impl InteractionHistory {
 }
 
 impl Merges {
+    /// Keeps only the hash and the expiry of the moved orders for which `is_meant` returns true.
+    fn forget_person(&mut self, is_meant: impl Fn(&MovedOrder) -> bool) {
+        self.change(|known| {
+            for order in known.moved_orders.iter_mut().filter(|order| is_meant(order)) {
+                *order = MovedOrder::without_person(order.hash, order.until);
+            }
+        });
+    }
+
+    /// Notes that the id begins a link to `into`. That link continues the last one only if both lead to one person, and
+    /// that person still lists the id, and so has told it of every merge.
+    pub(crate) fn begin_link(&mut self, into: &CustomerId, now: Timestamp) {
+        let is_continued = |last: &Away| last.into == *into && now < last.merged_before.plus_ms(MERGED_MS);
+        if !self.away().is_some_and(is_continued) {
+            self.change(|known| known.moved_orders.iter_mut().for_each(|order| order.is_of_last_link = false));
+        }
+    }
+
     /// Returns the record of an order that went to another profile. O(log orders).
     pub fn moved_order(&self, order_id: &str) -> Option<&MovedOrder> {
         // Imported records without an order share the empty id.

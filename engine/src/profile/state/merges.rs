@@ -293,12 +293,17 @@ impl Merges {
         self.0.as_ref().map_or(&[], |known| &known.moved_orders)
     }
 
-    /// Adds moved orders. An order that is known already keeps its person and its expiry.
+    /// Adds moved orders. An order that is known already keeps its person, and gets the later expiry.
     pub(crate) fn add_moved_orders(&mut self, more: impl IntoIterator<Item = MovedOrder>) {
         self.change(|known| {
             known.moved_orders.extend(more);
             known.moved_orders.sort_dyn_by_key(|order| order.hash);
-            known.moved_orders.dedup_by_key(|order| order.hash);
+            known.moved_orders.dedup_by(|later, kept| {
+                if later.hash == kept.hash {
+                    kept.until = kept.until.max(later.until);
+                }
+                later.hash == kept.hash
+            });
             known.trim_moved_orders();
         });
     }

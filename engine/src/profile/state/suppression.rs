@@ -164,6 +164,15 @@ impl InteractionHistory {
         own.chain(self.merges.erased_orders().iter().copied()).collect()
     }
 
+    /// Lets a device pass on the orders of its erased user, because the ids that are merged into it rely on them.
+    pub(crate) fn adopt_erased_orders(&mut self) {
+        self.merges.change(|known| {
+            for order in known.erased_orders.iter_mut().filter(|order| order.heirs == Heirs::Nobody) {
+                order.heirs = Heirs::All;
+            }
+        });
+    }
+
     /// Adds erased orders. An erasure is never refused, so a full list drops pages' orders, and then the oldest.
     pub(crate) fn add_erased_orders(&mut self, more: &[ErasedOrder]) {
         self.merges.change(|known| {

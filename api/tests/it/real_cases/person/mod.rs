@@ -559,6 +559,9 @@ impl People {
         self.0[target].attributes.extend(attributes);
         self.0[target].is_opted_out |= self.0[from].is_opted_out;
 
+        let adopted = std::mem::take(&mut self.0[target].erased_orders);
+        self.0[target].orders.extend(adopted);
+
         let orders = std::mem::take(&mut self.0[from].orders);
         self.0[from].moved_orders.extend(orders.keys());
         for (order, buyer) in orders {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use proffer_fuzz::{Choices, soak};
 use serde_json::{Value, json};
 
-use super::{merge, order, random_bytes, status, totals, try_order};
+use super::{is_refused_as_moved, merge, order, random_bytes, status, totals, try_order};
 use crate::real_cases::Shop;
 
 const IDS: [&str; 5] = ["a", "b", "c", "visitor:web:v", "visitor:web:w"];
@@ -108,6 +108,7 @@ async fn rare_histories_count_once() {
     let link = |from, into| Merge { from, into };
 
     let passed_on = [Order(device), link(device, a), link(device, b), link(a, c), Unlink(a)];
+    let returned = [link(a, b), Unlink(a), link(c, a)];
 
     let histories: [&[Step]; _] = [
         // A device repeats the order of its erased user, and then gets another user.
@@ -119,6 +120,18 @@ async fn rare_histories_count_once() {
         &[Order(b), link(b, a), Unlink(b), Refund(c), link(c, b), Order(b)],
         &[Order(b), link(b, a), Unlink(b), Redeem(c), link(c, b), Order(b)],
         &[Redeem(b), link(b, a), Unlink(b), Order(c), link(c, b), Redeem(b)],
+        // An id passes on another customer's copy, and then gets its own order back.
+        &[
+            &[Redeem(a), link(a, c), Unlink(a), Order(device), link(device, a), link(device, c)][..],
+            &returned,
+            &[link(device, a)],
+        ]
+        .concat(),
+        &[&[Redeem(a), link(a, c), Unlink(a), Order(b), Erase(b), link(b, a), Order(a), Unlink(b)][..], &returned]
+            .concat(),
+        // A device is merged into one that has the order of its erased user.
+        &[Order(a), link(tablet, a), Erase(a), link(device, tablet), Order(device), link(tablet, b)],
+        &[Order(a), link(tablet, a), Erase(a), Order(device), link(device, tablet), link(tablet, b)],
         // An id returns to a customer who has passed the order on in the meantime.
         &[&passed_on[..], &[link(device, a), link(a, b), Order(device)]].concat(),
         &[&passed_on[..], &[Redeem(tablet), link(tablet, a), link(device, a), Order(device)]].concat(),
@@ -163,4 +176,33 @@ async fn an_order_that_comes_back_and_another_customers_copy_of_it_can_be_refund
         assert_eq!(totals(&shop).await, json!([conversions, 100 * conversions - 30, null]));
         assert_eq!(shop.post("redemptions/refund", checkout("lead")).await["valid"], true);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_follows_a_person_who_has_signed_in_twice_into_a_merge() {
+    let shop = Shop::open().await;
+    let device = "visitor:web:v";
+    order(&shop, device, "1", 100).await;
+    for _ in 0..2 {
+        status(&shop, "DELETE", &format!("profiles/{device}/alias"), Value::Null).await;
+        assert_eq!(merge(&shop, device, "lead").await, 200);
+    }
+
+    assert_eq!(merge(&shop, "lead", "ann").await, 200);
+    order(&shop, device, "1", -30).await;
+    assert_eq!(totals(&shop).await, json!([1, 70, null]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_id_remembers_an_order_for_as_long_as_it_lasts_although_its_refund_came_first() {
+    let shop = Shop::open().await;
+    assert_eq!(merge(&shop, "lead", "ann").await, 200);
+    order(&shop, "lead", "1", -30).await;
+
+    shop.travel_to("2027-05-01T12:00:00Z");
+    order(&shop, "lead", "1", 100).await;
+    assert_eq!(status(&shop, "DELETE", "profiles/lead/alias", Value::Null).await, 204);
+
+    shop.travel_to("2027-09-01T12:00:00Z");
+    assert!(is_refused_as_moved(&try_order(&shop, "lead", "1", 100).await));
 }
