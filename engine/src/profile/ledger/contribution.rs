@@ -47,7 +47,7 @@ pub enum OrderError {
     /// The order went to a customer whom the call's id no longer leads to.
     #[error(
         "names an order that went to another customer while this id was merged into that customer; \
-         send it with that customer's id"
+         send it with that customer's id, which is the customerId in the answer to that merge"
     )]
     Moved,
     /// The call would change the counts of an order whose facts were erased with its customer.
