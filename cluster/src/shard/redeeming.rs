@@ -53,7 +53,7 @@ impl ShardLeader {
         // A merge may have brought another customer's redemption for a moved order, which can be refunded here.
         let is_own_refund = matches!(call.step, CodeStep::Refund(_)) && matches!(planned, Ok(Ok(_)));
         if let Some((profile, order_id)) = subject.profile.zip(call.step.order_id()).filter(|_| !is_own_refund)
-            && let Err(refusal) = profile.check_order_is_own(order_id, (&id.tenant, &secret), true)
+            && let Err(refusal) = profile.check_order_is_own(order_id, (&id.tenant, &secret), now, true)
         {
             return after_commit(read, Err(refused(&refusal)));
         }

@@ -29,17 +29,18 @@ impl Profile {
     /// Checks that the order with this id has not gone to another profile while this id was linked to it.
     ///
     /// # Errors
-    /// [`Refusal::Moved`] if the id's last link still names that profile, and `may_follow` is true.
+    /// [`Refusal::Moved`] if the id's last link still knows that profile, and `may_follow` is true.
     /// Otherwise [`OrderError::Moved`].
     pub fn check_order_is_own(
         &self,
         order_id: &str,
         (tenant, secret): (&TenantId, &SlotKey),
+        now: Timestamp,
         may_follow: bool,
     ) -> Result<(), Refusal> {
         let Some(moved) = self.merges().and_then(|merges| merges.moved_order(order_id)) else { return Ok(()) };
 
-        let last_person = self.away().map(|away| &away.into);
+        let last_person = self.away().filter(|away| away.is_listed(now)).map(|away| &away.into);
         match last_person.filter(|person| may_follow && secret.digest(tenant, &person.0) == moved.person) {
             Some(into) => Err(Refusal::Moved { into: into.clone() }),
             None => Err(OrderError::Moved.into()),
@@ -59,7 +60,8 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(());
         }
 
-        profile.check_order_is_own(&order.id, (&id.tenant, &self.reader().share().key), self.trust == Trust::Key)
+        let secret = &self.reader().share().key;
+        profile.check_order_is_own(&order.id, (&id.tenant, secret), self.now(), self.trust == Trust::Key)
     }
 
     /// Removes the id's person from its moved orders, because that person is erased.
@@ -104,6 +106,13 @@ impl Profile {
     }
 }
 
+impl Away {
+    /// Returns true if the target still lists this link after its end, and so has told the id of each further merge.
+    fn is_listed(&self, now: Timestamp) -> bool {
+        now < self.merged_before.plus_ms(MERGED_MS)
+    }
+}
+
 impl MovedOrder {
     /// Returns an order that goes to `person` through the id's last link.
     fn new((hash, until): (u64, Timestamp), person: u64) -> Self {
@@ -127,12 +136,14 @@ impl InteractionHistory {
     /// Returns the moved orders of the id after this history has gone to `person`, sorted by hash.
     pub(crate) fn moved_orders_after_leaving(&self, person: u64) -> Vec<MovedOrder> {
         let leaving: BTreeSet<u64> = self.moving_orders().map(|(hash, _)| hash).collect();
-        let of_erased_user = self.merges.erased_orders().iter().filter(|order| order.heirs == Heirs::Nobody);
-        let of_erased_user = of_erased_user.map(|order| MovedOrder::without_person(order.id_hash, order.until));
+        let inherited = self.merges.erased_orders().iter().filter(|order| order.heirs == Heirs::Nobody);
+        let of_erased_user: BTreeSet<u64> = inherited.clone().map(|order| order.id_hash).collect();
+        let has_two_holders = |order: &MovedOrder| order.person != person && leaving.contains(&order.hash);
 
         let mut merges = Merges::default();
-        merges.add_moved_orders(self.merges.moved_orders().iter().copied().chain(of_erased_user));
-        merges.forget_person(|order| order.person != person && leaving.contains(&order.hash));
+        merges.add_moved_orders(self.merges.moved_orders().iter().copied());
+        merges.forget_person(|order| has_two_holders(order) || of_erased_user.contains(&order.hash));
+        merges.add_moved_orders(inherited.map(|order| MovedOrder::without_person(order.id_hash, order.until)));
         merges.add_moved_orders(self.moving_orders().map(|order| MovedOrder::new(order, person)));
         merges.moved_orders().to_vec()
     }
@@ -172,10 +183,9 @@ impl Merges {
         });
     }
 
-    /// Notes that the id begins a link to `into`. That link continues the last one only if both lead to one person, and
-    /// that person still lists the id, and so has told it of every merge.
+    /// Notes that the id begins a link to `into`. That link continues the last one only if both lead to one person.
     pub(crate) fn begin_link(&mut self, into: &CustomerId, now: Timestamp) {
-        let is_continued = |last: &Away| last.into == *into && now < last.merged_before.plus_ms(MERGED_MS);
+        let is_continued = |last: &Away| last.into == *into && last.is_listed(now);
         if !self.away().is_some_and(is_continued) {
             self.change(|known| known.moved_orders.iter_mut().for_each(|order| order.is_of_last_link = false));
         }

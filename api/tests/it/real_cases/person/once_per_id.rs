@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{is_refused_as_moved, merge, order, random_bytes, status, totals, try_order};
 use crate::real_cases::Shop;
 
-const IDS: [&str; 5] = ["a", "b", "c", "visitor:web:v", "visitor:web:w"];
+const IDS: [&str; 6] = ["a", "b", "c", "d", "visitor:web:v", "visitor:web:w"];
 const STEPS: usize = 32;
 
 /// Longer than a device link lasts.
@@ -103,8 +103,8 @@ async fn no_id_counts_an_order_or_a_redemption_twice() {
 
 #[tokio::test(start_paused = true)]
 async fn rare_histories_count_once() {
-    use Step::{Erase, Merge, Order, Redeem, Refund, Unlink};
-    let [a, b, c, device, tablet] = [0, 1, 2, 3, 4];
+    use Step::{Erase, Merge, Order, Redeem, Refund, Unlink, WaitForLinksToExpire};
+    let [a, b, c, d, device, tablet] = [0, 1, 2, 3, 4, 5];
     let link = |from, into| Merge { from, into };
 
     let passed_on = [Order(device), link(device, a), link(device, b), link(a, c), Unlink(a)];
@@ -132,6 +132,10 @@ async fn rare_histories_count_once() {
         // A device is merged into one that has the order of its erased user.
         &[Order(a), link(tablet, a), Erase(a), link(device, tablet), Order(device), link(tablet, b)],
         &[Order(a), link(tablet, a), Erase(a), Order(device), link(device, tablet), link(tablet, b)],
+        // A device has the order from one user, and its hash from another one who was erased.
+        &[Redeem(device), link(device, a), Order(b), link(device, b), Erase(b), Order(device), link(device, a)],
+        // The target of an old alias forgets it as soon as it ends.
+        &[Order(a), link(a, b), WaitForLinksToExpire, Unlink(a), link(b, c), Unlink(b), link(b, d)],
         // An id returns to a customer who has passed the order on in the meantime.
         &[&passed_on[..], &[link(device, a), link(a, b), Order(device)]].concat(),
         &[&passed_on[..], &[Redeem(tablet), link(tablet, a), link(device, a), Order(device)]].concat(),
