@@ -3,6 +3,7 @@
 pub mod impressions;
 pub(super) mod runs;
 pub mod shared_list;
+pub(super) mod sparse;
 #[cfg(test)]
 mod tests;
 pub mod values;

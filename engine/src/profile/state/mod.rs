@@ -45,6 +45,7 @@ use crate::profile::ledger::receipts::Receipts;
 use crate::profile::packed::impressions::Impressions;
 use crate::profile::packed::runs;
 use crate::profile::packed::shared_list::SharedList;
+use crate::profile::packed::sparse::sparse_encoding;
 use crate::profile::packed::values::Values;
 use crate::profile::records::Dimensions;
 use crate::profile::state::by_cap::{ByCap, OfCap};
@@ -226,7 +227,7 @@ impl<C> Decode<C> for Exposure {
 bincode::impl_borrow_decode!(Exposure);
 
 /// The state of a profile other than attributes and exposures.
-#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct InteractionHistory {
     /// Totals of the impressions that have left the history by age, sorted by what they count for.
     pub older: Vec<(Counted, u32)>,
@@ -281,6 +282,35 @@ pub struct InteractionHistory {
     /// The earliest expiry time in this history, as of the last command.
     pub(crate) due: Due,
 }
+
+sparse_encoding!(InteractionHistory {
+    offers,
+    reservations,
+    cap_uses,
+    lapsed,
+    outcomes,
+    answered,
+    receipts,
+    older,
+    older_until,
+    impression_values,
+    policy_holds,
+    opt_outs,
+    mandatory,
+    ghosts,
+    keyed,
+    pages,
+    orders,
+    events,
+    bucketing_ids,
+    metrics,
+    experiments,
+    merges,
+    codes,
+    code_holds,
+    write_times,
+    due,
+});
 
 /// An outcome that is not an impression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]

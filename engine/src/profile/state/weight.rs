@@ -70,7 +70,7 @@ const MARGIN_BYTES: usize = 128 * 1_024;
 const EMPTY_PROFILE_BYTES: usize = 16;
 
 /// The size of the encoding of an empty history, and of its entry in the index of due times, in bytes.
-const EMPTY_HISTORY_BYTES: usize = 72;
+const EMPTY_HISTORY_BYTES: usize = 48;
 
 /// Unpacked values take at most this many times their packed bytes. The worst case is an object of nulls with short names.
 const UNPACKED_GROWTH_MAX: usize = 32;
