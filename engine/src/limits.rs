@@ -139,10 +139,10 @@ pub const PROPOSITIONS_PER_TAKE: usize = 10_000;
 pub const PIECE_BYTES: usize = 1_024 * 1_024;
 /// The largest weight of a profile that a shard keeps packed, in bytes. A larger one takes too long to unpack for each call.
 pub const PACKED_PROFILE_BYTES_MAX: usize = 4 * 1_024;
-/// The number of small profiles that a shard keeps open after a customer's first decision, for each slot that it holds.
+/// The number of small profiles that a shard keeps open for customers with at most one recent decision, for each slot that it holds.
 pub const OPEN_NEWCOMERS_PER_SLOT: usize = 2;
-/// The same for customers who have returned within the outcome window of a decision.
-pub const OPEN_RETURNERS_PER_SLOT: usize = 32;
+/// The same for customers who have several decisions in their outcome windows.
+pub const OPEN_FREQUENT_PER_SLOT: usize = 32;
 /// The memory, in bytes, of the data that one handover moves between shards. A larger slot moves alone.
 pub const PARCEL_BYTES: usize = 4 * 1_024 * 1_024;
 /// The bytes of an encoded parcel that one command carries.

@@ -10,7 +10,7 @@ use bincode::{Decode, Encode};
 
 use crate::codec;
 use crate::keys::TenantId;
-use crate::limits::{OPEN_NEWCOMERS_PER_SLOT, OPEN_RETURNERS_PER_SLOT, PACKED_PROFILE_BYTES_MAX};
+use crate::limits::{OPEN_FREQUENT_PER_SLOT, OPEN_NEWCOMERS_PER_SLOT, PACKED_PROFILE_BYTES_MAX};
 use crate::profile::slots::SlotKey;
 use crate::profile::state::Profile;
 use crate::profile::state::suppression::{hashed_id, parse_hashed_id};
@@ -49,28 +49,28 @@ pub(crate) struct OpenEntry {
 /// The reason why a profile was opened.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Visit {
-    /// The customer has no decision in its outcome window.
-    First,
-    /// The customer has such a decision.
-    Return,
+    /// The customer has at most one decision in its outcome window.
+    New,
+    /// The customer has several such decisions.
+    Frequent,
 }
 
 /// The keyed hashes of the small profiles that were opened last, oldest first.
 ///
-/// As in the cache policy 2Q (Johnson and Shasha, 1994), first visits have a short queue of their own. So a mailing to all
-/// customers keeps few of them open, and displaces no frequent customer.
+/// As in the cache policy 2Q (Johnson and Shasha, 1994), new customers have a short queue of their own. So a mailing to all
+/// customers and its outcomes keep few of them open, and displace no frequent customer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpenQueues {
     newcomers: VecDeque<u64>,
-    returners: VecDeque<u64>,
+    frequent: VecDeque<u64>,
 }
 
 impl OpenQueues {
     /// Adds a hash, in a shard that holds this many `slots`. Returns the hash that has to leave, if the queue is full.
     pub(super) fn push(&mut self, digest: u64, visit: Visit, slots: u16) -> Option<u64> {
         let (queue, per_slot) = match visit {
-            Visit::First => (&mut self.newcomers, OPEN_NEWCOMERS_PER_SLOT),
-            Visit::Return => (&mut self.returners, OPEN_RETURNERS_PER_SLOT),
+            Visit::New => (&mut self.newcomers, OPEN_NEWCOMERS_PER_SLOT),
+            Visit::Frequent => (&mut self.frequent, OPEN_FREQUENT_PER_SLOT),
         };
 
         let is_full = queue.len() >= per_slot * usize::from(slots);
@@ -92,6 +92,11 @@ impl Profile {
     /// Returns true if the customer has a decision in its outcome window, so that further calls are likely.
     pub(super) fn is_active(&self) -> bool {
         !self.offer_facts().propositions().is_empty()
+    }
+
+    /// Returns true if the customer has several decisions in their outcome windows. O(1).
+    fn is_frequent(&self) -> bool {
+        matches!(self.offer_facts().propositions(), [first, .., last] if first.decision != last.decision)
     }
 
     /// Returns true if packing the profile is worth its time. A suppression stays open, because its id is a hash.
@@ -244,7 +249,7 @@ impl StoredEntry {
     /// Opens the entry. The caller must add its keyed hash `digest` to the queue for the returned kind of visit.
     pub(super) fn open(&mut self, digest: u64) -> Visit {
         let entry = self.entry().into_owned();
-        let visit = if entry.profile.is_active() { Visit::Return } else { Visit::First };
+        let visit = if entry.profile.is_frequent() { Visit::Frequent } else { Visit::New };
         *self = StoredEntry::Open(Arc::new(OpenEntry { entry, queued_as: Some(digest) }));
         visit
     }

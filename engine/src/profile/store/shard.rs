@@ -510,7 +510,7 @@ impl ShardState {
             self.move_due(slot, hash, old_due, due);
         }
         if is_queued {
-            self.enqueue(digest, Visit::First);
+            self.enqueue(digest, Visit::New);
         }
     }
 

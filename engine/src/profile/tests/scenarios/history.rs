@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::*;
-use crate::limits::{OPEN_NEWCOMERS_PER_SLOT, OPEN_RETURNERS_PER_SLOT};
+use crate::limits::{OPEN_FREQUENT_PER_SLOT, OPEN_NEWCOMERS_PER_SLOT};
 use crate::profile::apply::apply_logged;
 use crate::profile::command::decision::PropositionKind;
 use crate::profile::records::RecordBody;
@@ -115,7 +115,7 @@ fn the_log_has_the_kind_of_each_proposition_and_its_score_after_pacing() {
 
 #[test]
 fn the_form_of_a_profile_changes_no_result_and_few_profiles_stay_open() {
-    const PROFILES: usize = 3 * OPEN_RETURNERS_PER_SLOT;
+    const PROFILES: usize = 3 * OPEN_FREQUENT_PER_SLOT;
     let id = |number: u32| ProfileId { tenant: ann().tenant, customer: CustomerId::new(format!("c{number}")) };
     let is_in_slot = |id: &ProfileId| SlotKey::default().slot(&id.tenant, &id.customer.0) == Slot(0);
     let ids = Vec::from_iter((0..).map(id).filter(is_in_slot).take(PROFILES));
@@ -123,7 +123,7 @@ fn the_form_of_a_profile_changes_no_result_and_few_profiles_stay_open() {
 
     let mut fixture = Fixture::new();
     fixture.state = ShardState::holding(SlotKey::default(), [Slot(0)].into_iter().collect());
-    let visits = ids[..20].iter().chain(&ids[..10]).chain(&ids[20..]);
+    let visits = ids[..20].iter().chain(&ids[..15]).chain(&ids[..10]).chain(&ids[20..]);
     for (decision, ProfileId { tenant, customer }) in (0..).zip(visits.cloned()) {
         let shown = vec![proposition(1, vec![fixture.own(9, Window::Lifetime)])];
         took(fixture.taking(Take { tenant, customer, ..fixture.take(decision, shown) }));
@@ -134,11 +134,11 @@ fn the_form_of_a_profile_changes_no_result_and_few_profiles_stay_open() {
 
     let mut other = fixture.state.clone();
     ids[10..50].iter().for_each(|id| other.open(&id.tenant, &id.customer));
-    assert!(!is_open(&other, &ids[9]));
-    assert!(ids.iter().filter(|id| is_open(&other, id)).count() <= OPEN_RETURNERS_PER_SLOT + OPEN_NEWCOMERS_PER_SLOT);
+    assert_eq!([9, 14, 15].map(|place| is_open(&other, &ids[place])), [true, true, false]);
+    assert!(ids.iter().filter(|id| is_open(&other, id)).count() <= OPEN_FREQUENT_PER_SLOT + OPEN_NEWCOMERS_PER_SLOT);
     assert_eq!(other.hash(), fixture.state.hash());
 
-    let due = other.next_due().unwrap().plus_ms(30);
+    let due = other.next_due().unwrap().plus_ms(45);
     assert_eq!(other.due(due).profiles.len(), 21);
     assert_eq!(other.due(due), fixture.state.due(due));
 }
