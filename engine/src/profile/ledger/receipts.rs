@@ -353,13 +353,15 @@ impl Receipts {
         self.0.as_ref().is_none_or(|table| table.is_empty())
     }
 
-    /// Frees unused memory, unless a clone shares the receipts.
-    pub(crate) fn shrink_to_fit(&mut self) {
+    /// Frees unused memory, unless a clone shares the receipts. A customer's first import gives its batch the same chunks
+    /// as the profile's `impressions`, so the two share them.
+    pub(crate) fn shrink_to_fit(&mut self, impressions: &Impressions) {
         self.0.take_if(|table| table.is_empty());
         if let Some(table) = self.0.as_mut().and_then(Arc::get_mut) {
             table.index.shrink_to_fit();
             table.bytes.shrink_to_fit();
             table.batches.shrink_to_fit();
+            table.batches.iter_mut().for_each(|batch| batch.impressions.share_chunks(impressions));
         }
     }
 

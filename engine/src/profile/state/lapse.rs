@@ -9,6 +9,7 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::command::{Counted, DecisionId, TakeAccount};
 use crate::profile::ledger::contribution::contribution;
 use crate::profile::ledger::offer_facts::OutcomeFact;
+use crate::profile::packed::impressions::Impressions;
 use crate::profile::state::merges::unlink;
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{Due, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
@@ -105,7 +106,7 @@ impl Profile {
             if **interactions == InteractionHistory::default() {
                 self.interactions = None;
             } else {
-                interactions.shrink();
+                interactions.shrink(&self.exposures);
             }
         }
         self.note_due();
@@ -288,7 +289,7 @@ impl InteractionHistory {
         self.give_back(draft, |held| goes(held.decision, held.rank))
     }
 
-    fn shrink(&mut self) {
+    fn shrink(&mut self, impressions: &Impressions) {
         self.older.shrink_to_fit();
         self.impression_values.shrink_to_fit();
         self.outcomes.shrink_to_fit();
@@ -304,7 +305,7 @@ impl InteractionHistory {
         self.pages.shrink_to_fit();
         self.codes.shrink_to_fit();
         self.code_holds.shrink_to_fit();
-        self.receipts.shrink_to_fit();
+        self.receipts.shrink_to_fit(impressions);
         self.write_times.shrink_to_fit();
         self.metrics.shrink_to_fit();
         self.experiments.shrink_to_fit();

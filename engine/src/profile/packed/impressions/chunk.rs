@@ -67,6 +67,13 @@ impl Chunk {
         size_of::<Chunk>() + 2 * size_of::<usize>() + self.bytes.len()
     }
 
+    /// Frees this chunk's bytes in favor of those of `other`, if they are equal.
+    pub(super) fn share_bytes(&mut self, other: &Chunk) {
+        if self.bytes == other.bytes {
+            self.bytes = Arc::clone(&other.bytes);
+        }
+    }
+
     /// Returns the rows, oldest first. Stops at damaged bytes.
     pub(super) fn rows(&self) -> impl Iterator<Item = Row> {
         let unit_ms = unit_ms(self.is_in_seconds);

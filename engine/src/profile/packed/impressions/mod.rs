@@ -173,6 +173,16 @@ impl Impressions {
         }
     }
 
+    /// Saves memory by sharing the chunks that `other` has too, unless a clone shares this list. O(impressions).
+    pub(crate) fn share_chunks(&mut self, other: &Impressions) {
+        let Some(sealed) = self.sealed.as_mut().and_then(Arc::get_mut) else { return };
+        for chunk in &mut sealed.chunks {
+            if let Ok(place) = other.chunks().binary_search_by_key(&chunk.first_at(), Chunk::first_at) {
+                chunk.share_bytes(&other.chunks()[place]);
+            }
+        }
+    }
+
     /// Removes the first impression with the time `at` for which `is_meant` returns true, and returns it.
     pub fn remove(&mut self, at: Timestamp, is_meant: impl Fn(&Exposure) -> bool) -> Option<Exposure> {
         let mut removed = None;
