@@ -535,7 +535,7 @@ fn random_catalogs_are_rich() {
     let mut accepted = 0;
     let mut refused = 0;
     let mut seen = Seen::default();
-    for _ in 0..300 {
+    for _ in 0..1_000 {
         let plan = plans().new_tree(&mut runner).expect("plans can always be made").current();
         let (profile, history) = histories().new_tree(&mut runner).expect("histories can always be made").current();
         let made = Made::build(&plan);
