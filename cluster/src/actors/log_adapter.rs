@@ -10,7 +10,9 @@ use crate::catalog::command::{self, MetaOutcome};
 use crate::catalog::state::MetaState;
 use crate::decision_log::ShardLog;
 use crate::ports::BoxFuture;
-use crate::ports::propose::{Captured, Gone, InstallError, Machine, Pieces, ReplayTime, Replicated, StoredPieces};
+use crate::ports::propose::{
+    Captured, Encoding, Gone, InstallError, Machine, Pieces, ReplayTime, Replicated, StoredPieces,
+};
 use crate::types::shard_command;
 
 /// The replicated state of a group.
@@ -34,7 +36,7 @@ impl GroupState for ShardState {
 }
 
 impl Captured for MetaState {
-    fn encode(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
+    fn encode(&self) -> Encoding<'_> {
         Box::new(self.encode_chunks())
     }
 }

@@ -85,21 +85,24 @@ pub trait Machine<C, R>: Send + Sync + 'static {
 )]
 pub struct Gone;
 
+/// The pieces of a state, each encoded when it is taken.
+pub type Encoding<'a> = Box<dyn Iterator<Item = Vec<u8>> + Send + 'a>;
+
 /// A state that can be encoded as byte chunks.
-pub trait Captured: Send {
+pub trait Captured: Send + Sync {
     /// Encodes the state one piece at a time, so that a large state is never in memory twice.
-    fn encode(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_>;
+    fn encode(&self) -> Encoding<'_>;
 }
 
 /// Pieces that are encoded already.
 impl Captured for Vec<Vec<u8>> {
-    fn encode(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
+    fn encode(&self) -> Encoding<'_> {
         Box::new(self.iter().cloned())
     }
 }
 
 impl Captured for ShardState {
-    fn encode(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
+    fn encode(&self) -> Encoding<'_> {
         Box::new(self.encode_chunks())
     }
 }
