@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use self_cell::self_cell;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use crate::ports::offload::{self, Pool};
 use crate::ports::propose::{Encoding, Pieces};
@@ -15,11 +15,27 @@ use crate::types::group::Group;
 use crate::types::limits::{BACKUP_BATCH_BYTES, BACKUP_KEPT_MS};
 use crate::types::task;
 
-/// The group states captured for backups, by backup id and group.
+/// The group states captured for backups, by backup id.
 #[derive(Clone, Default)]
-pub(crate) struct ConsistentSnapshots(Arc<Mutex<BTreeMap<(u64, Group), SharedState>>>);
+pub(crate) struct ConsistentSnapshots(Arc<Mutex<BTreeMap<u64, HeldBackup>>>);
 
-type SharedState = Arc<Mutex<HeldState>>;
+/// The states that this node keeps for one backup.
+struct HeldBackup {
+    states: BTreeMap<Group, Arc<Mutex<HeldState>>>,
+    /// The time at which the states are dropped, unless the backup fetches a batch before.
+    expires_at: Instant,
+}
+
+fn next_expiry() -> Instant {
+    Instant::now() + Duration::from_millis(BACKUP_KEPT_MS)
+}
+
+/// Drops a backup's states if they have expired. Returns their expiry; `None` if they are gone.
+fn drop_if_expired(backups: &Mutex<BTreeMap<u64, HeldBackup>>, backup: u64) -> Option<Instant> {
+    let mut backups = backups.lock().expect("no holder panics");
+    backups.retain(|_, held| Instant::now() < held.expires_at);
+    Some(backups.get(&backup)?.expires_at)
+}
 
 self_cell!(
     /// A captured state, and the encoding of the pieces that were not fetched yet.
@@ -74,16 +90,25 @@ impl HeldState {
 impl ConsistentSnapshots {
     /// Keeps a group's captured state until a backup fetches it or it expires.
     pub(super) fn keep(&self, backup: u64, group: Group, pieces: Pieces) {
-        let held = HeldState { encoder: Encoder::new(pieces, |_| None), fetched: 0, total: None };
-        self.lock().insert((backup, group), Arc::new(Mutex::new(held)));
+        let state = HeldState { encoder: Encoder::new(pieces, |_| None), fetched: 0, total: None };
+        let mut backups = self.lock();
+        let held = backups.entry(backup).or_insert(HeldBackup { states: BTreeMap::new(), expires_at: next_expiry() });
+        held.states.insert(group, Arc::new(Mutex::new(state)));
 
         let kept = Arc::downgrade(&self.0);
         task::spawn(async move {
-            sleep(Duration::from_millis(BACKUP_KEPT_MS)).await;
-            if let Some(kept) = kept.upgrade() {
-                kept.lock().expect("no holder panics").remove(&(backup, group));
+            while let Some(expiry) = kept.upgrade().and_then(|backups| drop_if_expired(&backups, backup)) {
+                sleep_until(expiry).await;
             }
         });
+    }
+
+    /// Returns a group's state, and extends the time of all states of its backup.
+    fn renew(&self, backup: u64, group: Group) -> Option<Arc<Mutex<HeldState>>> {
+        let mut backups = self.lock();
+        let held = backups.get_mut(&backup)?;
+        held.expires_at = next_expiry();
+        held.states.get(&group).cloned()
     }
 
     /// Returns the next pieces of a group's captured state, and the number that remain. The last fetch releases the
@@ -96,19 +121,21 @@ impl ConsistentSnapshots {
     ) -> Result<(Vec<Vec<u8>>, u64), Error> {
         let gone =
             || Error::NotFound(format!("the backup must be taken again, because its temporary snapshot of {group}"));
-        let held = self.lock().get(&(backup, group)).cloned().ok_or_else(gone)?;
+        let held = self.renew(backup, group).ok_or_else(gone)?;
 
         let encode = move || held.lock().ok()?.next_batch(from);
         let encoded = offload::call(offload, Pool::Bulk, encode).await.map_err(|_lost| Error::Poisonous)?;
         let (batch, left) = encoded.ok_or_else(gone)?;
 
-        if left == 0 {
-            self.lock().remove(&(backup, group));
+        if left == 0
+            && let Some(held) = self.lock().get_mut(&backup)
+        {
+            held.states.remove(&group);
         }
         Ok((batch, left))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(u64, Group), SharedState>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, HeldBackup>> {
         self.0.lock().expect("no holder panics")
     }
 }
@@ -116,6 +143,9 @@ impl ConsistentSnapshots {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use proffer_engine::keys::ShardId;
+    use tokio::time::sleep;
 
     use super::*;
     use crate::ports::propose::Captured;
@@ -142,6 +172,18 @@ mod tests {
         for from in 0..10 {
             let (_, left) = snapshots.fetch(&InlineOffload, (1, Group::Meta), from).await.unwrap();
             assert_eq!((encoded.load(Ordering::Relaxed) as u64, left), ((from + 2).min(10), 9 - from));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backup_may_take_any_time_while_it_keeps_fetching() {
+        let snapshots = ConsistentSnapshots::default();
+        let groups = [Group::Meta, Group::Shard(ShardId(0)), Group::Shard(ShardId(1))];
+        groups.into_iter().for_each(|group| snapshots.keep(1, group, Box::new(vec![vec![1]])));
+
+        for group in groups {
+            sleep(Duration::from_millis(BACKUP_KEPT_MS - 1)).await;
+            assert_eq!(snapshots.fetch(&InlineOffload, (1, group), 0).await.unwrap(), (vec![vec![1]], 0));
         }
     }
 

@@ -525,7 +525,7 @@ pub const UNSEEN_GRANTS_MAX: usize = 1_000;
 pub const BACKUP_ERASURES_MS: u64 = 5_000;
 /// Longest time that the ledger defers returned units for a backup, in milliseconds. All snapshots are taken within it.
 pub const BACKUP_HOLD_MS: u64 = 2_000;
-/// Time for which a node keeps the snapshot it took for a backup. The backup must fetch everything within this time.
+/// Time for which a node keeps its snapshots for a backup that fetches nothing from it, in milliseconds.
 pub const BACKUP_KEPT_MS: u64 = 600_000;
 /// Number of bytes of a backup fetched in one batch. A single piece may be larger.
 pub const BACKUP_BATCH_BYTES: usize = 4 * 1024 * 1024;
