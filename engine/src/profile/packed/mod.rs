@@ -21,8 +21,14 @@ fn write_varint(number: impl VarInt, bytes: &mut Vec<u8>) {
 }
 
 /// Reads a varint, and advances `bytes` past it. Returns `None` at the end, and for damaged bytes.
-#[inline]
+#[inline(always)]
 fn read_varint<T: VarInt>(bytes: &mut &[u8]) -> Option<T> {
+    // Most varints have one byte. With that length known, the compiler removes the loop.
+    if let [first @ ..0x80, rest @ ..] = *bytes {
+        *bytes = rest;
+        return T::decode_var(&[*first]).map(|(number, _)| number);
+    }
+
     let (number, length) = T::decode_var(bytes)?;
     *bytes = bytes.get(length..)?;
     Some(number)

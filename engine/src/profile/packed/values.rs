@@ -122,15 +122,15 @@ impl<'a> PackedValue<'a> {
     }
 
     /// Returns the value. Damaged bytes give [`Value::Null`].
+    #[inline(always)]
     pub fn unpack(self) -> Value {
-        let text = |bytes: &[u8]| str::from_utf8(bytes).map_or(Value::Null, Value::text);
         match self {
             PackedValue::Null => Value::Null,
             PackedValue::Bool(flag) => Value::Bool(flag),
             PackedValue::Number(number) => Value::Number(number),
-            PackedValue::Text(bytes) => text(bytes),
-            PackedValue::Date(date) => text(&date.text()),
-            PackedValue::Nested(bytes) => codec::decode("a stored value", bytes).unwrap_or_default(),
+            PackedValue::Text(bytes) => unpack_text(bytes),
+            PackedValue::Date(date) => unpack_text(&date.text()),
+            PackedValue::Nested(bytes) => unpack_nested(bytes),
         }
     }
 
@@ -156,7 +156,7 @@ impl<'a> PackedValue<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn read(tag: u8, bytes: &mut &'a [u8]) -> Option<Self> {
         let part = |bytes: &mut &'a [u8]| {
             let length: usize = read_varint(bytes)?;
@@ -176,6 +176,16 @@ impl<'a> PackedValue<'a> {
             _ => return None,
         })
     }
+}
+
+#[inline(never)]
+fn unpack_text(bytes: &[u8]) -> Value {
+    str::from_utf8(bytes).map_or(Value::Null, Value::text)
+}
+
+#[inline(never)]
+fn unpack_nested(bytes: &[u8]) -> Value {
+    codec::decode("a stored value", bytes).unwrap_or_default()
 }
 
 /// Returns the tag and the digits of a number, if those give back exactly that number.
@@ -254,6 +264,28 @@ impl Packer {
     }
 }
 
+/// Reads packed values in the order of their symbols.
+struct Unpacker<'a> {
+    bytes: &'a [u8],
+    /// The lowest symbol that can follow.
+    next: u64,
+}
+
+impl<'a> Iterator for Unpacker<'a> {
+    type Item = (Symbol, PackedValue<'a>);
+
+    /// Every decision runs this for each attribute. A call would cost more than the work.
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        let start: u64 = read_varint(&mut self.bytes)?;
+        let symbol = u32::try_from(self.next + (start >> TAG_BITS)).ok()?;
+        self.next = u64::from(symbol) + 1;
+
+        let tag = (start % (1 << TAG_BITS)) as u8;
+        Some((Symbol(symbol), PackedValue::read(tag, &mut self.bytes)?))
+    }
+}
+
 impl Values {
     /// Packs values that are sorted by their distinct symbols.
     fn of_sorted(values: &[(Symbol, Value)]) -> Self {
@@ -313,15 +345,7 @@ impl Values {
         let mut bytes = self.bytes();
         read_varint::<usize>(&mut bytes);
 
-        let mut next = 0_u32;
-        std::iter::from_fn(move || {
-            let start: u64 = read_varint(&mut bytes)?;
-            let symbol = next.checked_add(u32::try_from(start >> TAG_BITS).ok()?)?;
-            next = symbol.checked_add(1)?;
-
-            let tag = (start % (1 << TAG_BITS)) as u8;
-            Some((Symbol(symbol), PackedValue::read(tag, &mut bytes)?))
-        })
+        Unpacker { bytes, next: 0 }
     }
 
     /// Returns the unpacked values in the order of their symbols.
