@@ -74,6 +74,8 @@ pub(super) struct Checker {
     /// Each source has the id that it leads to.
     sources: BTreeMap<MergeId, CustomerId>,
     targets: BTreeMap<MergeId, Arriving>,
+    /// The merges whose source has left, and has taken part in a later merge since.
+    superseded: BTreeSet<MergeId>,
     /// Each merge with each target that knows it. There are two while the first target is being merged.
     holders: BTreeSet<(MergeId, CustomerId)>,
     /// Merges whose source may have been redirected recently.
@@ -101,6 +103,7 @@ impl Checker {
             arrived,
             sources,
             targets,
+            superseded: BTreeSet::new(),
             holders: BTreeSet::new(),
             redirected: BTreeSet::new(),
             held: Slots::none(),
@@ -191,6 +194,7 @@ impl Checker {
                         self.redirected.extend((away.at >= since).then_some(away.merge));
                     }
                 }
+                self.superseded.extend(merges.earlier_links());
                 for arrival in Merges::arrivals(merges) {
                     self.targets.insert(arrival.merge, arrival.arriving);
                     self.holders.insert((arrival.merge, customer.clone()));
@@ -234,7 +238,7 @@ impl Checker {
         if !self.left.iter().all(has_come) {
             return Err(torn("a profile that was being merged is in no shard".to_owned()));
         }
-        if !self.arrived.iter().all(|merge| self.sources.contains_key(merge)) {
+        if !self.arrived.iter().all(|merge| self.sources.contains_key(merge) || self.superseded.contains(merge)) {
             return Err(torn("a profile that was being merged is in two shards".to_owned()));
         }
 
@@ -279,6 +283,15 @@ mod tests {
         step(state, into, merge, MergeStep::Receive(Box::new(transfer)));
         step(state, from, merge, MergeStep::Leave);
         step(state, into, merge, MergeStep::Settle);
+    }
+
+    #[test]
+    fn a_backup_is_whole_although_a_device_has_just_changed_its_user() {
+        let mut state = ShardState::new();
+        merge_without_redirects(&mut state, 1, "visitor:web:v", "a");
+        step(&mut state, "visitor:web:v", 1, MergeStep::Unlink);
+        merge_without_redirects(&mut state, 2, "visitor:web:v", "b");
+        assert!(!is_torn(&state));
     }
 
     fn is_torn(state: &ShardState) -> bool {

@@ -218,6 +218,11 @@ impl Merges {
         self.0.as_ref().map_or(&[], |known| &known.ended_links)
     }
 
+    /// Returns the merges of the id's links before [`Merges::away`].
+    pub fn earlier_links(&self) -> impl Iterator<Item = MergeId> {
+        self.ended_links().iter().map(|link| link.merge)
+    }
+
     /// Returns the unexpired links that have ended, including that of [`Merges::away`].
     pub(crate) fn all_ended_links(&self, now: Timestamp) -> Vec<EndedLink> {
         let mut links = self.ended_links().to_vec();
