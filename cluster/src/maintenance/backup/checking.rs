@@ -183,6 +183,10 @@ impl Checker {
 
     fn note_profiles(&mut self, state: &ShardState) {
         self.contents.profiles += state.profile_count();
+        for suppression in state.suppressions() {
+            self.superseded.extend(suppression.merges().into_iter().flat_map(Merges::earlier_links));
+        }
+
         let since = self.manifest.taken_at.plus_ms(-BACKUP_MERGES_MS);
         for tenant in state.tenants() {
             for (customer, profile) in state.profiles_of(tenant) {
@@ -292,6 +296,11 @@ mod tests {
         step(&mut state, "visitor:web:v", 1, MergeStep::Unlink);
         merge_without_redirects(&mut state, 2, "visitor:web:v", "b");
         assert!(!is_torn(&state));
+
+        step(&mut state, "visitor:web:v", 2, MergeStep::Forget);
+        step(&mut state, "b", 2, MergeStep::Forget);
+        assert_eq!(state.suppressions().count(), 1);
+        assert!(!is_torn(&state), "the second user is erased");
     }
 
     fn is_torn(state: &ShardState) -> bool {

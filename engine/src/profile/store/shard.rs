@@ -355,6 +355,12 @@ impl ShardState {
         self.all_entries().map(StoredEntry::entry)
     }
 
+    /// Returns the suppressions of all tenants, in an order that may differ between replicas.
+    pub fn suppressions(&self) -> impl Iterator<Item = Cow<'_, Profile>> {
+        let entries = self.chunks.values().flat_map(|chunk| &chunk.table);
+        entries.filter(|entry| entry.is_suppression()).map(StoredEntry::profile)
+    }
+
     fn all_entries(&self) -> impl Iterator<Item = &StoredEntry> {
         self.chunks.values().flat_map(|chunk| &chunk.table).filter(|entry| !entry.is_suppression())
     }
