@@ -351,6 +351,9 @@ impl<L: StateReader> Draft<'_, L> {
         if interactions.merges.is_open() {
             return Err(Refusal::Unmergeable(Unmergeable::Busy));
         }
+        if !interactions.can_remember_orders() {
+            return Err(Refusal::ProfileTooLarge);
+        }
         let units = self.give_up_units(interactions);
         let merged_before = interactions.merges.merged_before();
         let away = Away {

@@ -57,6 +57,12 @@ pub enum OrderError {
          again"
     )]
     Erased,
+    /// A merged id has no room to remember a further order.
+    #[error(
+        "names a new order under a merged id that already remembers 16,384 orders; \
+         send it with the id of the customer that this id was merged into"
+    )]
+    TooManyMoved,
 }
 
 /// The counts of one order.

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use crate::keys::{CustomerId, OptOut, TenantId};
-use crate::limits::{INTERACTIONS_PER_PROFILE, MERGED_MS};
+use crate::limits::{ERASED_ORDERS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MERGED_MS, ORDERS_PER_PROFILE};
 use crate::profile::apply::Refusal;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::LeftBehind;
@@ -73,7 +73,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Notes what a call under a linked id is about to store in the person's profile.
     ///
     /// # Errors
-    /// An earlier user of the id has one of the orders, or the id would have too many opt-outs.
+    /// An earlier user of the id has one of the orders, or the id would have too many orders or opt-outs.
     pub(crate) fn remember(&self, id: &ProfileId, profile: &mut Profile, left: &LeftBehind) -> Result<(), Refusal> {
         if profile.is_merging() && profile.away().is_some() {
             return Err(Refusal::Moving);
@@ -84,6 +84,9 @@ impl<L: StateReader> Draft<'_, L> {
             let is_of_another = |hash| merges.moved_by_hash(hash).is_some_and(|known| known.person != person);
             if left.orders.iter().any(|(hash, _)| is_of_another(*hash)) {
                 return Err(OrderError::Moved.into());
+            }
+            if !merges.has_room_for_orders(left.orders.iter().map(|(hash, _)| *hash), ORDERS_PER_PROFILE) {
+                return Err(OrderError::TooManyMoved.into());
             }
             merges.add_moved_orders(left.orders.iter().map(|&order| MovedOrder::new(order, person)));
         }
@@ -133,6 +136,13 @@ impl InteractionHistory {
         of_stored.chain(erased.map(|order| (order.id_hash, order.until)))
     }
 
+    /// Returns true if the id can remember all of its orders after a merge. O(orders · log).
+    pub(crate) fn can_remember_orders(&self) -> bool {
+        let erased = self.merges.erased_orders().iter().map(|order| order.id_hash);
+        let hashes = self.moving_orders().map(|(hash, _)| hash).chain(erased);
+        self.merges.has_room_for_orders(hashes, ERASED_ORDERS_PER_PROFILE)
+    }
+
     /// Returns the moved orders of the id after this history has gone to `person`, sorted by hash.
     pub(crate) fn moved_orders_after_leaving(&self, person: u64) -> Vec<MovedOrder> {
         let leaving: BTreeSet<u64> = self.moving_orders().map(|(hash, _)| hash).collect();
@@ -174,6 +184,12 @@ impl InteractionHistory {
 }
 
 impl Merges {
+    /// Returns true if all `hashes` are known, or if the moved orders stay within `limit` with them.
+    fn has_room_for_orders(&self, hashes: impl Iterator<Item = u64>, limit: usize) -> bool {
+        let new: BTreeSet<u64> = hashes.filter(|hash| self.moved_by_hash(*hash).is_none()).collect();
+        new.is_empty() || self.moved_orders().len() + new.len() <= limit
+    }
+
     /// Keeps only the hash and the expiry of the moved orders for which `is_meant` returns true.
     fn forget_person(&mut self, is_meant: impl Fn(&MovedOrder) -> bool) {
         self.change(|known| {

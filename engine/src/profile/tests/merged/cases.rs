@@ -465,3 +465,23 @@ fn a_device_knows_an_earlier_users_link_after_an_eviction_an_aborted_merge_and_e
         assert!(matches!(erased, Some(RecordBody::Erasure(id)) if (id.after, id.through) == (START, end)), "{case}");
     }
 }
+
+#[test]
+fn a_merged_id_refuses_a_new_order_rather_than_forget_an_old_one() {
+    use crate::limits::ORDERS_PER_PROFILE;
+    use crate::profile::command::LeftBehind;
+    use crate::profile::ledger::contribution::OrderError;
+
+    let mut state = ShardState::new();
+    merge_within(&mut state, START, 1, "kiosk", "ann").unwrap();
+    let mut remember = |hashes: std::ops::Range<usize>| {
+        let orders = hashes.map(|hash| (hash as u64, START.plus_ms(DAY_MS))).collect();
+        let left = LeftBehind { opt_outs: Vec::new(), orders };
+        run(&mut state, START, step("kiosk", MERGE, MergeStep::Remember(left)))
+    };
+
+    assert_eq!(remember(0..ORDERS_PER_PROFILE), Outcome::Done);
+    let refusal = Outcome::Refused(OrderError::TooManyMoved.into());
+    assert_eq!(remember(ORDERS_PER_PROFILE..ORDERS_PER_PROFILE + 1), refusal);
+    assert_eq!(remember(0..1), Outcome::Done, "a repeat or a refund needs no room");
+}
