@@ -50,7 +50,7 @@ pub const ATTRIBUTE_BYTES: usize = 64 * 1_024;
 pub const NAMES_PER_TENANT: usize = 100_000;
 /// Number of a profile's orders from which servers add none, except by a refund or with a reservation.
 pub const ORDERS_PER_PROFILE: usize = 16_384;
-/// Maximum number of orders whose hashes an erased id keeps. A profile refuses orders before it has that many.
+/// Maximum number of erased orders, and of moved orders, whose hashes an id keeps. It refuses orders before it has more.
 pub const ERASED_ORDERS_PER_PROFILE: usize = ORDERS_PER_PROFILE + INTERACTIONS_PER_PROFILE;
 /// Time for which an erased customer stays on the erasure list, so that restoring a backup can erase them again.
 pub const ERASURE_LISTED_MS: i64 = 400 * DAY_MS;

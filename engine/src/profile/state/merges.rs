@@ -1,7 +1,5 @@
 //! A profile's merge state: the id that it was merged into, or the ids that were merged into it (docs/adr/0023).
 
-use std::cmp::Reverse;
-
 use bincode::de::Decoder;
 use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
@@ -53,19 +51,6 @@ pub struct MovedOrder {
     pub(crate) person: u64,
     /// True if the order went through the id's last link. Only that link learns of the person's further merges.
     pub(crate) is_of_last_link: bool,
-}
-
-impl Known {
-    /// Drops the oldest moved orders that have no room. They share one limit with the erased orders.
-    pub(crate) fn trim_moved_orders(&mut self) {
-        let room = ERASED_ORDERS_PER_PROFILE.saturating_sub(self.erased_orders.len());
-        if self.moved_orders.len() > room {
-            self.moved_orders.sort_dyn_by_key(|order| Reverse(order.until));
-            self.moved_orders.truncate(room);
-            self.moved_orders.sort_dyn_by_key(|order| order.hash);
-        }
-        self.moved_orders.shrink_to_fit();
-    }
 }
 
 /// A customer id in the decision log, and the time in which the id stood for one person. A browser's id can pass from
@@ -197,7 +182,7 @@ impl<C> Decode<C> for Merges {
                 && (known.away.as_ref().is_none_or(|away| matches!(away.leaving, Leaving::Sealed(_)))
                     || known.arrivals.is_empty())
                 && known.arrivals.len().max(known.former_ids.len()) <= MERGED_IDS_MAX
-                && known.erased_orders.len() + known.moved_orders.len() <= ERASED_ORDERS_PER_PROFILE
+                && known.erased_orders.len().max(known.moved_orders.len()) <= ERASED_ORDERS_PER_PROFILE
         });
         if is_sound {
             Ok(Merges(known))
@@ -299,6 +284,7 @@ impl Merges {
     }
 
     /// Adds moved orders. An order that is known already keeps its person, and gets the later expiry.
+    /// The caller must have checked that they have room.
     pub(crate) fn add_moved_orders(&mut self, more: impl IntoIterator<Item = MovedOrder>) {
         self.change(|known| {
             known.moved_orders.extend(more);
@@ -309,7 +295,7 @@ impl Merges {
                 }
                 later.hash == kept.hash
             });
-            known.trim_moved_orders();
+            known.moved_orders.shrink_to_fit();
         });
     }
 

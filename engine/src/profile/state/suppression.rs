@@ -189,7 +189,6 @@ impl InteractionHistory {
                 orders.sort_dyn_by_key(|order| order.hash);
             }
             orders.shrink_to_fit();
-            known.trim_moved_orders();
         });
     }
 }

@@ -52,10 +52,7 @@ const EXPERIMENT_BYTES_MAX: usize = EXPERIMENTS_PER_PROFILE
 
 const MERGE_BYTES_MAX: usize = MERGED_IDS_MAX * (size_of::<Arrival>() + size_of::<LoggedId>() + ID_BYTES)
     + INTERACTIONS_PER_PROFILE * size_of::<Reservation>()
-    + ERASED_ORDERS_PER_PROFILE * size_of::<ErasedOrder>();
-
-// Moved orders take the place of erased ones.
-const _: () = assert!(size_of::<MovedOrder>() <= size_of::<ErasedOrder>());
+    + ERASED_ORDERS_PER_PROFILE * (size_of::<ErasedOrder>() + size_of::<MovedOrder>());
 
 // The largest profile can be decoded. It is alone in its stored piece, so the margin is for its id, the framing
 // and the outcome of one last opt-out.
