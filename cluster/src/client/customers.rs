@@ -206,7 +206,7 @@ impl Handle {
         };
         let now = self.time()?;
         let mut left = LeftBehind::default();
-        left.opt_outs.extend(opt_out);
+        left.opt_outs.add.extend(opt_out);
         // A page can invent orders at will.
         if let Some(order) = order.as_ref().filter(|_| call.trust == Trust::Key) {
             left.add_order(&order.id, now.plus_ms(view.catalog.quotas().history_ms()));

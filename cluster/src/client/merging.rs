@@ -272,22 +272,51 @@ impl Handle {
             return Ok(());
         }
 
-        self.add_missing_opt_outs(&target, source.opt_outs(), call).await?;
+        let mut directions = vec![(&source, &target)];
         if !from.is_visitor() {
-            self.add_missing_opt_outs(&source, target.opt_outs(), call).await?;
+            directions.push((&target, &source));
+        }
+
+        let mut copied = Vec::new();
+        for (giver, taker) in &directions {
+            let add = self.opt_outs_for(giver, taker);
+            if !add.is_empty() {
+                copied.extend_from_slice(&add);
+                let opt_outs = SetPatch { add, ..SetPatch::default() };
+                self.patch_profile(tenant, &taker.customer, ProfilePatch { opt_outs, ..ProfilePatch::default() }, call)
+                    .await?;
+            }
+        }
+        if copied.is_empty() {
+            return Ok(());
+        }
+
+        for (giver, taker) in directions {
+            let step = MergeStep::NoteGiven { person: taker.customer.clone(), opt_outs: copied.clone() };
+            self.take_step(tenant, &giver.customer, MergeId::default(), step, call.deadline).await?;
         }
         Ok(())
     }
 
-    async fn add_missing_opt_outs(&self, person: &Found, opt_outs: &[OptOut], call: Call) -> Result<(), Error> {
-        let is_missing = |opt_out: &OptOut| person.opt_outs().binary_search(opt_out).is_err();
-        let add: Vec<OptOut> = opt_outs.iter().copied().filter(is_missing).collect();
-        if add.is_empty() {
-            return Ok(());
-        }
+    /// Returns the opt-outs of `giver` that `taker` has not received from that id yet.
+    fn opt_outs_for(&self, giver: &Found, taker: &Found) -> Vec<OptOut> {
+        let aliases = taker.history().into_iter().flat_map(|history| history.merges.aliases());
+        let digest = |id: &CustomerId| self.local().slot_key.digest(&taker.view.tenant, &id.0);
+        let ids = Vec::from_iter(aliases.chain([&taker.customer]).map(digest));
+        giver.history().map(|history| history.opt_outs_for(&ids)).unwrap_or_default()
+    }
 
-        let patch = ProfilePatch { opt_outs: SetPatch { add, ..SetPatch::default() }, ..ProfilePatch::default() };
-        self.patch_profile(&person.view.tenant, &person.customer, patch, call).await
+    /// Applies one merge step to the profile with exactly the id `at`, as part of a caller's request.
+    pub(super) async fn take_step(
+        &self,
+        tenant: &TenantId,
+        at: &CustomerId,
+        merge: MergeId,
+        step: MergeStep,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let merge = Merge { tenant: tenant.clone(), customer: at.clone(), merge, step };
+        self.write_one(tenant, at, ShardOp::Merge(Box::new(merge)), Call::until(deadline)).await
     }
 
     /// Merges `from` into `customer`, or into the profile that `customer` is an alias of.
@@ -335,41 +364,6 @@ impl Handle {
         self.end_alias(tenant, visitor, deadline).await.map(|()| true)
     }
 
-    /// Unlinks an id from the profile that it was merged into. The id gets an empty profile with its earlier opt-outs.
-    /// Does nothing if the id is not linked.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn end_alias(&self, tenant: &TenantId, alias: &CustomerId, deadline: Instant) -> Result<(), Error> {
-        let unlink = |at: &CustomerId, merge| {
-            ShardOp::Merge(Box::new(Merge {
-                tenant: tenant.clone(),
-                customer: at.clone(),
-                merge,
-                step: MergeStep::Unlink,
-            }))
-        };
-        let call = Call::until(deadline);
-
-        // The target's record of a visitor expires by itself.
-        // An ended alias still names its target, so a retry completes a call that failed between the two writes.
-        let target = if alias.is_visitor() { None } else { self.links(tenant, alias, deadline).await?.0 };
-        let person = match target {
-            Some(target) => Some(self.find_profile(tenant, &target, deadline).await?),
-            None => None,
-        };
-        self.write_one(tenant, alias, unlink(alias, MergeId::default()), call).await?;
-
-        let Some(person) = person else { return Ok(()) };
-        for arrival in person.history().map_or(&[][..], |history| history.merges.arrivals()) {
-            if arrival.from == *alias && arrival.is_alias && arrival.arriving != Arriving::Expected {
-                let op = unlink(&person.customer, arrival.merge);
-                self.write_one(tenant, &person.customer, op, call).await.map_err(Error::in_doubt)?;
-            }
-        }
-        Ok(())
-    }
-
     /// Has a merged id note the opt-outs and orders that a call under it is about to store in another profile.
     ///
     /// # Errors
@@ -381,13 +375,11 @@ impl Handle {
         left: LeftBehind,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let step = MergeStep::Remember(left);
-        let merge = Merge { tenant: tenant.clone(), customer: id.clone(), merge: MergeId::default(), step };
-        self.write_one(tenant, id, ShardOp::Merge(Box::new(merge)), Call::until(deadline)).await
+        self.take_step(tenant, id, MergeId::default(), MergeStep::Remember(left), deadline).await
     }
 
     /// Returns the customer that `id` was merged into, if any, and the merges that `id` knows of.
-    async fn links(
+    pub(super) async fn links(
         &self,
         tenant: &TenantId,
         id: &CustomerId,
@@ -432,7 +424,7 @@ impl Handle {
     /// Completes this merge, or another call's open merge of the same profiles. Returns false if the target knows neither.
     ///
     /// `in_doubt` keeps the id of the merge that an earlier attempt may have completed.
-    async fn finish_merge(
+    pub(super) async fn finish_merge(
         &self,
         of: Pair<'_>,
         in_doubt: &OnceLock<MergeId>,

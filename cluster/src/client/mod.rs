@@ -1,6 +1,7 @@
 //! The [`Handle`](handle::Handle) that `api` and `node` call, with one file for each subject.
 
 mod accounts;
+mod aliases;
 mod attributes;
 mod bulk;
 pub(crate) mod change_sets;

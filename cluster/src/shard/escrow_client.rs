@@ -126,6 +126,8 @@ impl EscrowClient {
                     | MergeStep::Suppress { .. }
                     | MergeStep::Redirect { .. }
                     | MergeStep::Remember(_)
+                    | MergeStep::NoteGiven { .. }
+                    | MergeStep::ExpectBack(_)
                     | MergeStep::Unlink => Vec::new(),
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));

@@ -187,22 +187,21 @@ impl ShardState {
             let id = self.id_of(entry.tenant, &entry.customer);
             let is_erased = |from: &CustomerId| erased(&ProfileId { customer: from.clone(), ..id.clone() });
             let arrivals = entry.profile.merges().into_iter().flat_map(Merges::arrivals);
-            mentions
-                .extend(arrivals.filter(|arrival| is_erased(&arrival.from)).map(|arrival| (id.clone(), arrival.merge)));
-            mentions
-                .extend(entry.profile.away().filter(|away| is_erased(&away.into)).map(|away| (id.clone(), away.merge)));
+            for arrival in arrivals.filter(|arrival| is_erased(&arrival.from)) {
+                mentions.push((id.clone(), arrival.merge, MergeStep::Forget));
+            }
+            if let Some(away) = entry.profile.away().filter(|away| is_erased(&away.into)) {
+                mentions.extend([MergeStep::Unlink, MergeStep::Forget].map(|step| (id.clone(), away.merge, step)));
+            }
             found.extend(erased(&id).then_some(id));
         }
         let count = found.len();
         let now = self.log_time;
         // A customer must not name an erased id, or an export of opt-outs would bring the id back.
-        for (id, merge) in mentions {
-            for step in [MergeStep::Unlink, MergeStep::Forget] {
-                let ProfileId { tenant, customer } = id.clone();
-                let mut draft = Draft::new(&*self, now);
-                if draft.merge(&Merge { tenant, customer, merge, step }).is_ok() {
-                    draft.finish().commit(self, &mut Vec::new());
-                }
+        for (ProfileId { tenant, customer }, merge, step) in mentions {
+            let mut draft = Draft::new(&*self, now);
+            if draft.merge(&Merge { tenant, customer, merge, step }).is_ok() {
+                draft.finish().commit(self, &mut Vec::new());
             }
         }
         let mut draft = Draft::new(&*self, now);

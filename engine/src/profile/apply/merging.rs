@@ -1,7 +1,7 @@
 //! Merges two profiles of one person, step by step (docs/adr/0023).
 //!
 //! Each step names its merge and checks the profile's progress, so a repeated, late or reordered step changes nothing.
-//! The exception is [`MergeStep::Expect`], which callers must not repeat.
+//! The exceptions are [`MergeStep::Expect`] and [`MergeStep::ExpectBack`], which callers must not repeat.
 
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
@@ -267,7 +267,11 @@ impl<L: StateReader> Draft<'_, L> {
         let mut profile = self.open_profile(&id);
         let left_by = profile.away().map(|away| away.merge);
         match &merge.step {
-            MergeStep::Expect { from } => self.expect(&mut profile, merge, from)?,
+            MergeStep::Expect { from } => self.expect(&id, &mut profile, merge.merge, from)?,
+            MergeStep::ExpectBack(sources) => {
+                sources.iter().try_for_each(|(merge, from)| self.expect(&id, &mut profile, *merge, from))?
+            }
+            MergeStep::NoteGiven { person, opt_outs } => self.note_given(&id, &mut profile, person, opt_outs),
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
             MergeStep::Receive(transfer) => self.receive(&mut profile, merge, transfer)?,
             MergeStep::Leave if is_sealed(&profile, merge.merge) => self.leave(&id, &mut profile),
@@ -280,7 +284,7 @@ impl<L: StateReader> Draft<'_, L> {
                 self.arrive(&mut profile, merge.merge, Arriving::Settled, None);
             }
             MergeStep::Unlink if merge.merge != MergeId::default() && left_by != Some(merge.merge) => {
-                note_alias_end(&mut profile, merge.merge)
+                profile.interactions.get_or_insert_default().merges.note_alias_end(merge.merge, self.now())
             }
             MergeStep::Unlink if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
             MergeStep::Unlink => unlink(&mut profile, self.now()),
@@ -302,18 +306,18 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(())
     }
 
-    fn expect(&self, profile: &mut Profile, merge: &Merge, from: &CustomerId) -> Result<(), Refusal> {
-        if *from == merge.customer {
+    fn expect(&self, id: &ProfileId, profile: &mut Profile, merge: MergeId, from: &CustomerId) -> Result<(), Refusal> {
+        if *from == id.customer {
             return Err(Refusal::Unmergeable(Unmergeable::Itself));
         }
         let is_alias = !from.is_visitor();
-        if is_alias && merge.customer.is_visitor() {
+        if is_alias && id.customer.is_visitor() {
             return Err(Refusal::Unmergeable(Unmergeable::IntoVisitor));
         }
         profile.check_active(self.now())?;
         let merges = &mut profile.interactions.get_or_insert_default().merges;
         let is_same = |arrival: &Arrival| {
-            arrival.merge == merge.merge || (arrival.from == *from && arrival.arriving != Arriving::Settled)
+            arrival.merge == merge || (arrival.from == *from && arrival.arriving != Arriving::Settled)
         };
         if merges.arrivals().iter().any(is_same) {
             return Ok(());
@@ -327,13 +331,15 @@ impl<L: StateReader> Draft<'_, L> {
         merges.replace_away(None, at);
         merges.change(|known| {
             known.arrivals.push(Arrival {
-                merge: merge.merge,
+                merge,
                 from,
                 at,
                 arriving: Arriving::Expected,
                 trust,
                 via: None,
                 is_alias,
+                parent: None,
+                ended_at: Timestamp(0),
             })
         });
         Ok(())
@@ -395,11 +401,14 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::ProfileTooLarge);
         }
         let hash = self.digest_of_person(&merge.tenant, &from);
+        let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         let target = profile.interactions.get_or_insert_default();
         target.adopt_erased_orders();
         if let Some(source) = &other.interactions {
             target.check_erased_orders(source).map_err(Refusal::Unmergeable)?;
             target.take_back_orders(source, hash);
+            let ids = self.digests_of_ids(&id, &target.merges);
+            target.receive_opt_outs(source, &ids);
         }
 
         let sides = [&*profile, &other].map(Profile::unnamed_outcomes);
@@ -416,7 +425,6 @@ impl<L: StateReader> Draft<'_, L> {
         }
         self.take_anew(profile, &transfer.units);
 
-        let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         self.log(&id, RecordBody::Merge(from.clone()));
         self.hear_again(&id, profile, sides);
         self.merge_facts(&id, profile, &orders);
@@ -429,7 +437,7 @@ impl<L: StateReader> Draft<'_, L> {
         profile.interactions.get_or_insert_default().merges.change(|known| {
             known.arrivals.retain(|arrival| arrival.merge == merge.merge || arrival.from != from);
             let inherited = transfer.arrivals.iter().filter(|arrival| arrival.from != merge.customer);
-            known.arrivals.extend(inherited.map(|arrival| Arrival { via: Some(merge.merge), ..arrival.clone() }));
+            known.arrivals.extend(inherited.map(|arrival| arrival.inherited_in(merge.merge, &from)));
             known.former_ids.extend(transfer.former_ids.iter().chain([&own]));
         });
         if profile.merges().is_some_and(Merges::is_over_limit) {
@@ -462,7 +470,10 @@ impl<L: StateReader> Draft<'_, L> {
         let until = if is_device { now.plus_ms(MERGED_MS) } else { Timestamp::FOREVER };
         let person = history.merges.away().map(|away| self.digest_of_person(&id.tenant, &away.into));
         let moved_orders = person.map(|person| history.moved_orders_after_leaving(person)).unwrap_or_default();
-        let InteractionHistory { merges, opt_outs, .. } = *history;
+        let InteractionHistory { mut merges, opt_outs, .. } = *history;
+        if let Some(person) = person {
+            merges.note_given(&opt_outs, person);
+        }
 
         let leaving = Leaving::Gone(until, opt_outs);
         let away = merges.away().map(|away| Away { merged_before: now, leaving, ..away.clone() });
@@ -472,6 +483,7 @@ impl<L: StateReader> Draft<'_, L> {
             known.away = away;
             known.ended_links = merges.ended_links().to_vec();
             known.moved_orders = moved_orders;
+            known.given_opt_outs = merges.given_opt_outs().to_vec();
         });
     }
 
@@ -498,15 +510,27 @@ impl<L: StateReader> Draft<'_, L> {
     fn redirect(&self, id: &ProfileId, profile: &mut Profile, from: &CustomerId, into: &CustomerId) {
         let person = self.digest_of_person(&id.tenant, into);
         let has_left_for = |away: &Away| away.into == *from && !matches!(away.leaving, Leaving::Sealed(_));
-        profile.interactions.get_or_insert_default().merges.change(|known| {
-            if let Some(away) = known.away.as_mut().filter(|away| has_left_for(away)) {
+        if !profile.away().is_some_and(has_left_for) {
+            return;
+        }
+
+        let merges = &mut profile.interactions.get_or_insert_default().merges;
+        merges.pass_given(self.digest_of_person(&id.tenant, from), person);
+        merges.change(|known| {
+            if let Some(away) = &mut known.away {
                 away.into = into.clone();
                 away.at = self.now();
-                for order in known.moved_orders.iter_mut().filter(|order| order.is_of_last_link) {
-                    order.person = person;
-                }
+            }
+            for order in known.moved_orders.iter_mut().filter(|order| order.is_of_last_link) {
+                order.person = person;
             }
         });
+    }
+
+    fn note_given(&self, id: &ProfileId, profile: &mut Profile, person: &CustomerId, opt_outs: &[OptOut]) {
+        let own = Vec::from_iter(profile.own_opt_outs().iter().copied().filter(|own| opt_outs.contains(own)));
+        let person = self.digest_of_person(&id.tenant, person);
+        profile.interactions.get_or_insert_default().merges.note_given(&own, person);
     }
 
     fn suppress(
@@ -624,14 +648,6 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
     }
-}
-
-fn note_alias_end(target: &mut Profile, merge: MergeId) {
-    target.interactions.get_or_insert_default().merges.change(|known| {
-        if let Some(arrival) = known.arrivals.iter_mut().find(|arrival| arrival.merge == merge) {
-            arrival.is_alias = false;
-        }
-    });
 }
 
 fn is_sealed(profile: &Profile, merge: MergeId) -> bool {

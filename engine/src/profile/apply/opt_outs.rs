@@ -38,8 +38,7 @@ impl Profile {
 
     /// Returns the customer ids that lead to the profile.
     pub(super) fn aliases(&self) -> impl Iterator<Item = &CustomerId> {
-        let merged = self.merges().into_iter().flat_map(Merges::joined);
-        merged.filter(|arrival| arrival.is_alias).map(|arrival| &arrival.from)
+        self.merges().into_iter().flat_map(Merges::aliases)
     }
 }
 
@@ -143,7 +142,7 @@ impl ShardState {
         let away = profile.away().filter(|away| !matches!(away.leaving, Leaving::Unlinked { .. }));
         let target = away.map(|away| ProfileId { tenant: id.tenant.clone(), customer: away.into.clone() });
 
-        profile.add_own_opt_out(opt_out);
+        profile.interactions.get_or_insert_default().bar(opt_out);
         draft.store_profile(id, profile);
         let caller = Caller { idle_seconds: quotas.visitor_idle_seconds, ..Caller::default() };
         draft.note_visit(&ShardOp::Tick, &caller, exported_at.max(now));

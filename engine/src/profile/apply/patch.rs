@@ -60,7 +60,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
         if patch.opt_outs != SetPatch::default() {
             let interactions = profile.interactions.get_or_insert_default();
-            interactions.opt_outs.retain(|known| !patch.opt_outs.clear && !patch.opt_outs.remove.contains(known));
+            interactions.lift(&patch.opt_outs);
             patch.opt_outs.add.iter().for_each(|opt_out| interactions.bar(*opt_out));
         }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::budget::message::AccountId;
 use crate::catalog::outcomes::IMPRESSION;
-use crate::keys::{CapKey, Micros, OfferKey, OptOut};
+use crate::keys::{CapKey, Micros, OfferKey};
 use crate::model::settings::Sentiment;
 use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::fact_quota::Write;
@@ -590,12 +590,6 @@ impl InteractionHistory {
     /// Returns true if the last decision that chose the offer withheld it.
     pub fn has_ghost(&self, offer: OfferKey) -> bool {
         self.ghosts.iter().any(|(ghost, _)| ghost.offer == offer)
-    }
-
-    pub(crate) fn bar(&mut self, opt_out: OptOut) {
-        if let Err(index) = self.opt_outs.binary_search(&opt_out) {
-            self.opt_outs.insert(index, opt_out);
-        }
     }
 }
 

@@ -10,6 +10,7 @@ use crate::model::settings::quotas::{Quotas, ShardTable};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::{Names, Refusal};
+use crate::profile::command::patch::SetPatch;
 use crate::profile::command::trust::{Evictions, Trust};
 use crate::profile::command::{MergeStep, ShardOp};
 use crate::profile::ledger::facts::Order;
@@ -114,7 +115,9 @@ impl ShardOp {
             }
             ShardOp::Merge(merge) => match &merge.step {
                 // A full table must not keep the opt-out from the person's own profile.
-                MergeStep::Remember(left) => left.opt_outs.is_empty().then_some((&merge.tenant, Priority::OptOut)),
+                MergeStep::Remember(left) => {
+                    (left.opt_outs == SetPatch::default()).then_some((&merge.tenant, Priority::OptOut))
+                }
                 MergeStep::Expect { .. } | MergeStep::Seal { .. } => Some((&merge.tenant, Priority::Data)),
                 MergeStep::Receive(_) => Some((&merge.tenant, Priority::Transfer)),
                 MergeStep::Leave
@@ -124,6 +127,8 @@ impl ShardOp {
                 | MergeStep::Forget
                 | MergeStep::Suppress { .. }
                 | MergeStep::Redirect { .. }
+                | MergeStep::NoteGiven { .. }
+                | MergeStep::ExpectBack(_)
                 | MergeStep::Unlink => None,
             },
             ShardOp::ListErasure { tenant, .. } => Some((tenant, Priority::Traffic)),

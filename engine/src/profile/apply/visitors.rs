@@ -83,8 +83,9 @@ impl Profile {
 }
 
 impl InteractionHistory {
-    /// Returns the history that a dropped visitor keeps, and its expiry; `None` without a server's order or a link.
-    fn after_drop(&self, now: Timestamp) -> Option<(InteractionHistory, Timestamp)> {
+    /// Returns the history that a dropped visitor keeps, and its expiry; `None` without a server's order, a link or an
+    /// opt-out that a customer has received. The opt-outs expire at `opt_out_expiry`.
+    fn after_drop(&self, now: Timestamp, opt_out_expiry: Timestamp) -> Option<(InteractionHistory, Timestamp)> {
         let is_of_server = |order: &OrderFacts| {
             order.facts.iter().any(|fact| fact.source == Source::Server)
                 || order.candidates.iter().any(Candidate::is_redemption)
@@ -101,13 +102,18 @@ impl InteractionHistory {
         let expiries = orders.iter().map(|order| order.until).chain(erased.iter().map(|order| order.until));
         let moved = self.merges.moved_orders();
         let expiries = expiries.chain(moved.iter().map(|order| order.until));
+        let given = if now < opt_out_expiry { self.merges.given_opt_outs() } else { &[] };
+        let expiries = expiries.chain(given.first().map(|_| opt_out_expiry));
         let until = expiries.chain(links.iter().map(EndedLink::expiry)).max()?;
 
         let mut kept = InteractionHistory::of_orders(&orders, now);
         if keeps_experiments {
             kept.experiments.clone_from(&self.experiments);
         }
-        kept.merges.change(|known| known.ended_links = links);
+        kept.merges.change(|known| {
+            known.ended_links = links;
+            known.given_opt_outs = given.to_vec();
+        });
         kept.opt_outs.clone_from(&self.opt_outs);
         kept.add_erased_orders(&erased);
         kept.merges.add_moved_orders(moved.iter().copied());
@@ -215,7 +221,8 @@ impl<L: StateReader> Draft<'_, L> {
             self.close_counted_days(&id, &history);
         }
 
-        let kept = history.after_drop(now);
+        let opt_out_expiry = profile.visitor.as_deref().map_or(now, Visitor::opt_out_expiry);
+        let kept = history.after_drop(now, opt_out_expiry);
         if kept.as_ref().is_none_or(|(kept, _)| kept.experiments.participations().is_empty()) {
             self.tally(&id.tenant, history.experiments.participations().iter().cloned().map(TallyUpdate::Departure));
         }
@@ -226,7 +233,7 @@ impl<L: StateReader> Draft<'_, L> {
                 .store_profile(id, Profile { visitor, interactions: Some(Box::new(kept)), ..Profile::default() });
         }
 
-        let visitor = profile.visitor.filter(|visitor| now < visitor.opt_out_expiry());
+        let visitor = profile.visitor.filter(|_| now < opt_out_expiry);
         let visitor = visitor.map(|visitor| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..*visitor }));
         self.writes.profiles.push((id, Profile { visitor, ..Profile::default() }));
     }

@@ -6,6 +6,7 @@ use crate::budget::escrow::EscrowAccount;
 use crate::budget::loans::LentTotals;
 use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, OptOut, SchemaKey, TenantId};
+use crate::profile::command::patch::SetPatch;
 use crate::profile::command::{Idempotency, ShardOp};
 use crate::profile::ledger::facts::Order;
 use crate::profile::packed::impressions::Impressions;
@@ -59,7 +60,8 @@ pub enum MergeStep {
     /// and keeps its own opt-outs.
     Forget,
     /// At the source: end the alias. The customer id becomes an empty profile again, with its earlier opt-outs.
-    /// `MergeId::default()` matches any merge. At the target: let the record of an ended alias expire.
+    /// `MergeId::default()` matches any merge. At the target: let the records of an ended alias, and of the
+    /// aliases that came with it, expire.
     Unlink,
     /// At the source: erase an alias, and keep the person's opt-outs and orders under its hash. If the alias has just
     /// ended, add them. At a device: like `Forget`, but keep the orders.
@@ -80,20 +82,32 @@ pub enum MergeStep {
     },
     /// At the source of an earlier merge: note what a call under its id is about to store at the target.
     Remember(LeftBehind),
+    /// At either profile of a refused merge: note that the other profile has received this one's opt-outs.
+    NoteGiven {
+        /// The customer id of the other profile.
+        person: CustomerId,
+        /// The opt-outs that it has received.
+        opt_outs: Vec<OptOut>,
+    },
+    /// At an id whose alias has ended: `Expect` its own earlier aliases, each with the id of a new merge.
+    ///
+    /// It is one step because the first `Expect` makes the id forget its link, which a retry needs to find the others.
+    ExpectBack(Vec<(MergeId, CustomerId)>),
 }
 
 /// The parts of a call under a merged id that must still hold for that id after its link has ended.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct LeftBehind {
-    /// The opt-outs that the call adds.
-    pub opt_outs: Vec<OptOut>,
+    /// The call's change to the opt-outs.
+    pub opt_outs: SetPatch<OptOut>,
     /// The hash of each `orderId` that the call names, and the time at which that order expires.
     pub(crate) orders: Vec<(u64, Timestamp)>,
 }
 
 impl LeftBehind {
     /// Nothing, for a call that has neither opt-outs nor orders.
-    pub const NOTHING: &LeftBehind = &LeftBehind { opt_outs: Vec::new(), orders: Vec::new() };
+    pub const NOTHING: &LeftBehind =
+        &LeftBehind { opt_outs: SetPatch { clear: false, remove: Vec::new(), add: Vec::new() }, orders: Vec::new() };
 
     /// Adds an order that expires at `until`.
     pub fn add_order(&mut self, order_id: &str, until: Timestamp) {
@@ -104,7 +118,7 @@ impl LeftBehind {
     pub fn of(op: &ShardOp) -> Self {
         let mut left = LeftBehind::default();
         if let ShardOp::PatchProfile { patch, .. } = op {
-            left.opt_outs.clone_from(&patch.opt_outs.add);
+            left.opt_outs.clone_from(&patch.opt_outs);
         } else if let ShardOp::Past(past) = op {
             let orders = past.records.iter().filter_map(|record| record.order.as_deref());
             orders.filter(|order| !order.id.is_empty()).for_each(|order| left.add_order(&order.id, order.until));

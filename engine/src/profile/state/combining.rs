@@ -19,8 +19,8 @@ use crate::time::{Span, Timestamp};
 
 impl Profile {
     /// Merges `other` into this profile. Expired data must already be removed from `other`. The idempotency keys of
-    /// `other` are XORed with `scope`. The caller adds the orders and receipts, and books the returned changes of
-    /// the uplift counters. O(size of both · log).
+    /// `other` are XORed with `scope`. The caller adds the opt-outs, orders and receipts, and books the returned
+    /// changes of the uplift counters. O(size of both · log).
     ///
     /// # Errors
     /// The combined profile exceeds a limit. The caller must then discard `self`.
@@ -79,9 +79,6 @@ impl InteractionHistory {
         other.reservations.iter().for_each(|unit| self.reservations.insert(*unit));
         self.policy_holds.append(&mut other.policy_holds);
         self.pages = in_order(self.pages.drain(..).chain(other.pages), |given| given.until);
-        for opt_out in other.opt_outs {
-            self.bar(opt_out);
-        }
         self.mandatory = match (self.mandatory.take(), other.mandatory) {
             (Some((day, mut offers)), Some((also, more))) if day.overlaps(&also) => {
                 let more: Vec<_> = more.into_iter().filter(|offer| !offers.contains(offer)).collect();

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::keys::{CustomerId, OptOut, TenantId};
+use crate::keys::{CustomerId, TenantId};
 use crate::limits::{ERASED_ORDERS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MERGED_MS, ORDERS_PER_PROFILE};
 use crate::profile::apply::Refusal;
 use crate::profile::apply::draft::Draft;
@@ -64,10 +64,17 @@ impl<L: StateReader> Draft<'_, L> {
         profile.check_order_is_own(&order.id, (&id.tenant, secret), self.now(), self.trust == Trust::Key)
     }
 
-    /// Removes the id's person from its moved orders, because that person is erased.
+    /// Returns the keyed hashes of a customer's id and aliases.
+    pub(crate) fn digests_of_ids(&self, id: &ProfileId, merges: &Merges) -> Vec<u64> {
+        merges.aliases().chain([&id.customer]).map(|known| self.digest_of_person(&id.tenant, known)).collect()
+    }
+
+    /// Removes the id's person from its moved orders and given opt-outs, because that person is erased.
     pub(crate) fn forget_person(&self, id: &ProfileId, profile: &mut Profile) {
         let Some(person) = profile.away().map(|away| self.digest_of_person(&id.tenant, &away.into)) else { return };
-        profile.interactions.get_or_insert_default().merges.forget_person(|order| order.person == person);
+        let merges = &mut profile.interactions.get_or_insert_default().merges;
+        merges.forget_person(|order| order.person == person);
+        merges.forget_given(|given| given.person == person);
     }
 
     /// Notes what a call under a linked id is about to store in the person's profile.
@@ -79,8 +86,18 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::Moving);
         }
 
-        if let Some(person) = profile.away().map(|away| self.digest_of_person(&id.tenant, &away.into)) {
-            let merges = &mut profile.interactions.get_or_insert_default().merges;
+        let person = profile.away().map(|away| self.digest_of_person(&id.tenant, &away.into));
+        let history = profile.interactions.get_or_insert_default();
+        // A device keeps its opt-outs for its next user.
+        if !id.customer.is_visitor() {
+            history.lift(&left.opt_outs);
+        }
+        left.opt_outs.add.iter().for_each(|opt_out| history.bar(*opt_out));
+
+        if let Some(person) = person {
+            let merges = &mut history.merges;
+            merges.note_given(&left.opt_outs.add, person);
+
             let is_of_another = |hash| merges.moved_by_hash(hash).is_some_and(|known| known.person != person);
             if left.orders.iter().any(|(hash, _)| is_of_another(*hash)) {
                 return Err(OrderError::Moved.into());
@@ -91,21 +108,10 @@ impl<L: StateReader> Draft<'_, L> {
             merges.add_moved_orders(left.orders.iter().map(|&order| MovedOrder::new(order, person)));
         }
 
-        left.opt_outs.iter().for_each(|opt_out| profile.add_own_opt_out(*opt_out));
         if profile.own_opt_outs().len() > INTERACTIONS_PER_PROFILE {
             return Err(Refusal::ProfileTooLarge);
         }
         Ok(())
-    }
-}
-
-impl Profile {
-    /// Adds an opt-out to this id itself, even if the id is linked to another profile.
-    pub(crate) fn add_own_opt_out(&mut self, opt_out: OptOut) {
-        let history = self.interactions.get_or_insert_default();
-        if !history.merges.keep_in_alias(opt_out) {
-            history.bar(opt_out);
-        }
     }
 }
 
@@ -158,14 +164,17 @@ impl InteractionHistory {
         merges.moved_orders().to_vec()
     }
 
-    /// Returns the merge records that go to a merge's target: the erased orders, and the moved orders of which this
-    /// history has only another customer's copy.
+    /// Returns the merge records that go to a merge's target: the erased orders, the given opt-outs, and the moved
+    /// orders of which this history has only another customer's copy.
     pub(crate) fn merges_for_target(&self) -> Merges {
         let erased = self.merges.erased_orders().iter().filter(|order| order.heirs != Heirs::Nobody);
         let copied = self.moving_orders().filter_map(|(hash, _)| self.merges.moved_by_hash(hash));
 
         let mut merges = Merges::default();
-        merges.change(|known| known.erased_orders = erased.copied().collect());
+        merges.change(|known| {
+            known.erased_orders = erased.copied().collect();
+            known.given_opt_outs = self.merges.given_opt_outs().to_vec();
+        });
         merges.add_moved_orders(copied.copied());
         merges
     }

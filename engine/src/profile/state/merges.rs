@@ -7,11 +7,14 @@ use bincode::{Decode, Encode};
 use crate::budget::loans::Loan;
 use crate::collections::SortDyn;
 use crate::keys::{CustomerId, OptOut};
-use crate::limits::{ERASED_ORDERS_PER_PROFILE, MERGED_IDS_MAX, MERGED_MS, MERGES_PER_PROFILE};
+use crate::limits::{
+    ERASED_ORDERS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MERGED_IDS_MAX, MERGED_MS, MERGES_PER_PROFILE,
+};
 use crate::profile::command::trust::Trust;
+use crate::profile::state::given_opt_outs::GivenOptOut;
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
-use crate::time::{Span, Timestamp};
+use crate::time::{DAY_MS, Span, Timestamp};
 
 /// The permanent id of one merge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -38,6 +41,8 @@ pub(crate) struct Known {
     pub(crate) erased_orders: Vec<ErasedOrder>,
     /// The orders that went to other profiles through the id's links, sorted by hash.
     pub(crate) moved_orders: Vec<MovedOrder>,
+    /// The customers who have received the id's own opt-outs, oldest first.
+    pub(crate) given_opt_outs: Vec<GivenOptOut>,
 }
 
 /// An order that was reported under a merged id, and that another profile has.
@@ -155,11 +160,23 @@ pub struct Arrival {
     pub via: Option<MergeId>,
     /// True if the source is a customer's id whose link has not been ended. Such a record does not expire.
     pub is_alias: bool,
+    /// The merge of the first customer id that brought this link along. If that id's alias ends, this link ends with it.
+    pub parent: Option<MergeId>,
+    /// The time at which the alias ended; 0 if it has not. The record stays for a day more, for a retry of that call.
+    pub ended_at: Timestamp,
 }
 
 impl Arrival {
     fn expiry(&self) -> Option<Timestamp> {
-        (self.arriving == Arriving::Settled && !self.is_alias).then(|| self.at.plus_ms(MERGED_MS))
+        let expiry = self.at.plus_ms(MERGED_MS).max(self.ended_at.plus_ms(DAY_MS));
+        (self.arriving == Arriving::Settled && !self.is_alias).then_some(expiry)
+    }
+
+    /// Returns this record as the target of `merge` inherits it from that merge's source, `holder`.
+    pub(crate) fn inherited_in(&self, merge: MergeId, holder: &CustomerId) -> Arrival {
+        let may_be_linked = self.is_alias || self.from.is_visitor();
+        let parent = (may_be_linked && !holder.is_visitor()).then_some(merge);
+        Arrival { via: Some(merge), parent: self.parent.or(parent), ..self.clone() }
     }
 }
 
@@ -183,6 +200,7 @@ impl<C> Decode<C> for Merges {
                     || known.arrivals.is_empty())
                 && known.arrivals.len().max(known.former_ids.len()) <= MERGED_IDS_MAX
                 && known.erased_orders.len().max(known.moved_orders.len()) <= ERASED_ORDERS_PER_PROFILE
+                && known.given_opt_outs.len() <= INTERACTIONS_PER_PROFILE
         });
         if is_sound {
             Ok(Merges(known))
@@ -263,6 +281,36 @@ impl Merges {
         self.arrivals().iter().filter(|arrival| arrival.via == Some(merge)).cloned().collect()
     }
 
+    /// Returns the links that came with the source of `merge`, each after its parent and with that parent's id.
+    /// O(arrivals²).
+    pub fn descendants(&self, merge: MergeId) -> Vec<(&Arrival, &CustomerId)> {
+        let (mut parents, mut others): (Vec<_>, Vec<_>) = self.joined().partition(|arrival| arrival.merge == merge);
+        let mut found = Vec::new();
+        while let Some(parent) = parents.pop() {
+            for child in others.extract_if(.., |child| child.parent == Some(parent.merge)) {
+                found.push((child, &parent.from));
+                parents.push(child);
+            }
+        }
+        found
+    }
+
+    /// Notes that the alias of `merge` has ended, together with the links that came with it.
+    pub(crate) fn note_alias_end(&mut self, merge: MergeId, now: Timestamp) {
+        let descendants = Vec::from_iter(self.descendants(merge).iter().map(|(arrival, _)| arrival.merge));
+        self.change(|known| {
+            for arrival in &mut known.arrivals {
+                if arrival.merge == merge {
+                    arrival.parent = None;
+                }
+                if arrival.is_alias && (arrival.merge == merge || descendants.contains(&arrival.merge)) {
+                    arrival.is_alias = false;
+                    arrival.ended_at = now;
+                }
+            }
+        });
+    }
+
     /// Returns the ids that were merged into this profile in the last 30 days, directly or through another profile.
     pub fn former_ids(&self) -> &[LoggedId] {
         self.0.as_ref().map_or(&[], |known| &known.former_ids)
@@ -299,14 +347,14 @@ impl Merges {
         });
     }
 
-    /// Adds an opt-out to a profile that is an alias of another. Returns false if the profile is not an alias.
-    pub(crate) fn keep_in_alias(&mut self, opt_out: OptOut) -> bool {
-        let away = self.0.as_mut().and_then(|known| known.away.as_mut());
-        let Some(Away { leaving: Leaving::Gone(_, kept), .. }) = away else { return false };
-        if let Err(index) = kept.binary_search(&opt_out) {
-            kept.insert(index, opt_out);
-        }
-        true
+    pub(crate) fn given_opt_outs(&self) -> &[GivenOptOut] {
+        self.0.as_ref().map_or(&[], |known| &known.given_opt_outs)
+    }
+
+    /// Returns the id's own opt-outs while it leads to another profile; `None` if it does not.
+    pub(super) fn opt_outs_of_alias(&mut self) -> Option<&mut Vec<OptOut>> {
+        let away = self.0.as_mut()?.away.as_mut()?;
+        if let Leaving::Gone(_, kept) = &mut away.leaving { Some(kept) } else { None }
     }
 
     /// Returns true if there are too many merged ids. None may be dropped, because an erasure must find them all.
@@ -377,7 +425,8 @@ impl Merges {
         let arrivals = self.arrivals().iter().map(|arrival| size_of::<Arrival>() + arrival.from.0.len());
         let hashes =
             size_of_val(self.former_ids()) + size_of_val(self.erased_orders()) + size_of_val(self.moved_orders());
-        size_of::<Known>() + away + arrivals.sum::<usize>() + hashes + size_of_val(self.ended_links())
+        let of_links = size_of_val(self.ended_links()) + size_of_val(self.given_opt_outs());
+        size_of::<Known>() + away + arrivals.sum::<usize>() + hashes + of_links
     }
 
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut Known)) {
@@ -412,7 +461,7 @@ impl Profile {
     }
 }
 
-/// Ends an alias, and restores the opt-outs that the id had before the merge.
+/// Ends an alias, and restores the id's own opt-outs.
 pub(crate) fn unlink(profile: &mut Profile, at: Timestamp) {
     let Some(InteractionHistory { merges, opt_outs, .. }) = profile.interactions.as_deref_mut() else { return };
     let Some(Away { leaving, .. }) = merges.0.as_mut().and_then(|known| known.away.as_mut()) else { return };

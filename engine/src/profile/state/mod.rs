@@ -10,6 +10,7 @@ pub mod by_cap;
 pub(super) mod caps;
 pub mod codes;
 pub(super) mod combining;
+mod given_opt_outs;
 pub mod keyed;
 pub(super) mod lapse;
 mod left_behind;

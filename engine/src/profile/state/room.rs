@@ -32,6 +32,7 @@ impl Profile {
         if interactions.opt_outs.len() > INTERACTIONS_PER_PROFILE {
             // An opt-out is never refused, and this one covers all the others.
             interactions.opt_outs = vec![OptOut::All];
+            interactions.merges.forget_given(|_| true);
         }
         drop_oldest(&mut interactions.pages, INTERACTIONS_PER_PROFILE);
         if interactions.answered.len() > INTERACTIONS_PER_PROFILE {

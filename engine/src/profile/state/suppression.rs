@@ -245,10 +245,13 @@ impl Profile {
         Profile { interactions: Some(Box::new(history)), ..Profile::default() }
     }
 
-    /// Returns the suppression that replaces this profile. It keeps the times of the id's links to earlier users.
+    /// Returns the suppression that replaces this profile. It keeps what the id knows of its earlier users.
     pub(crate) fn to_suppression(&self, orders: &[ErasedOrder]) -> Profile {
         let mut suppression = Profile::suppression(self.own_opt_outs(), orders);
         suppression.keep_links_of(self);
+        if let Some((history, merges)) = suppression.interactions.as_mut().zip(self.merges()) {
+            history.merges.change(|known| known.given_opt_outs = merges.given_opt_outs().to_vec());
+        }
         suppression
     }
 

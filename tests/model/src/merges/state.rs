@@ -313,6 +313,8 @@ impl Merges {
             | MergeStep::Forget
             | MergeStep::Suppress { .. }
             | MergeStep::Remember(_)
+            | MergeStep::NoteGiven { .. }
+            | MergeStep::ExpectBack(_)
             | MergeStep::Unlink => {}
         }
     }

@@ -1,8 +1,10 @@
 //! The law "Person" of docs/adr/0079: all ids of a person act alike, and only an opt-in lifts an opt-out.
 
+mod model;
 mod once_per_id;
+mod undoing;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -12,8 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proffer_engine::catalog::Role;
 use proffer_engine::limits::MERGES_PER_PROFILE;
-use proffer_fuzz::{Choices, soak};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::refunds::{event, outcome, with};
@@ -504,205 +505,6 @@ async fn an_order_stays_with_its_customer_after_a_sign_out() {
 
 fn random_bytes(seed: u32) -> Vec<u8> {
     (0..128).flat_map(|index| xxh3_64(format!("{seed} {index}").as_bytes()).to_le_bytes()).collect()
-}
-
-/// The state of one id in the model.
-#[derive(Default)]
-struct Id {
-    name: String,
-    link: Option<usize>,
-    attributes: Map<String, Value>,
-    is_opted_out: bool,
-    /// The orders that count no second time under this id. An erased one has the person for whom it was counted.
-    orders: BTreeMap<usize, Option<usize>>,
-    /// The orders of a device's erased user. The next user does not inherit them.
-    erased_orders: BTreeMap<usize, Option<usize>>,
-    /// The orders that have gone to other profiles through this id's links.
-    moved_orders: BTreeSet<usize>,
-}
-
-/// The naive model. Its calls return the expected status.
-struct People([Id; 6]);
-
-impl People {
-    fn person(&self, id: usize) -> usize {
-        self.0[id].link.unwrap_or(id)
-    }
-
-    fn is_device(&self, id: usize) -> bool {
-        self.0[id].name.starts_with("visitor:")
-    }
-
-    fn is_linked_device(&self, id: usize) -> bool {
-        self.is_device(id) && self.0[id].link.is_some()
-    }
-
-    fn merge(&mut self, from: usize, into: usize) -> u16 {
-        let target = self.person(into);
-        if from == into || self.is_linked_device(into) {
-            return 409;
-        }
-        if self.person(from) == target {
-            return 200;
-        }
-        if !self.is_device(from) && (self.is_device(into) || self.0[from].link.is_some()) {
-            return 409;
-        }
-
-        if self.has_order_erased_twice(from, target) {
-            self.0[target].is_opted_out |= self.0[from].is_opted_out && !self.is_device(target);
-            self.0[from].is_opted_out |= self.0[target].is_opted_out && !self.is_device(from);
-            return 409;
-        }
-
-        let attributes = std::mem::take(&mut self.0[from].attributes);
-        self.0[target].attributes.extend(attributes);
-        self.0[target].is_opted_out |= self.0[from].is_opted_out;
-
-        let adopted = std::mem::take(&mut self.0[target].erased_orders);
-        self.0[target].orders.extend(adopted);
-
-        let orders = std::mem::take(&mut self.0[from].orders);
-        self.0[from].moved_orders.extend(orders.keys());
-        for (order, buyer) in orders {
-            let known = self.0[target].orders.entry(order).or_default();
-            *known = known.or(buyer);
-        }
-        let of_erased_user = std::mem::take(&mut self.0[from].erased_orders);
-        self.0[from].moved_orders.extend(of_erased_user.keys());
-
-        self.0[from].link = Some(target);
-        for id in self.0.iter_mut().filter(|id| id.link == Some(from)) {
-            id.link = Some(target);
-        }
-        200
-    }
-
-    fn has_order_erased_twice(&self, from: usize, target: usize) -> bool {
-        let Id { orders, erased_orders, .. } = &self.0[target];
-        orders.iter().chain(erased_orders).any(|(order, buyer)| {
-            let other = self.0[from].orders.get(order).copied().flatten();
-            buyer.zip(other).is_some_and(|(buyer, other)| buyer != other)
-        })
-    }
-
-    fn opt_in(&mut self, id: usize) -> u16 {
-        if self.is_linked_device(id) {
-            return 409;
-        }
-
-        let person = self.person(id);
-        self.0[person].is_opted_out = false;
-        204
-    }
-
-    fn erase(&mut self, id: usize) -> u16 {
-        if self.is_linked_device(id) {
-            return 409;
-        }
-
-        let person = self.person(id);
-        self.0[person].attributes.clear();
-        for buyer in self.0[person].orders.values_mut() {
-            buyer.get_or_insert(person);
-        }
-        for other in 0..self.0.len() {
-            let was_linked = self.0[other].link.take_if(|link| *link == person).is_some();
-            if was_linked && !self.is_device(other) {
-                self.0[other].is_opted_out = self.0[person].is_opted_out;
-                self.0[other].orders = self.0[person].orders.clone();
-            } else if was_linked {
-                self.0[other].erased_orders = self.0[person].orders.clone();
-            }
-        }
-        204
-    }
-
-    /// Makes one random call, in the shop and in the model.
-    async fn step(&mut self, shop: &Shop, choices: &mut Choices<'_>, number: u32) {
-        let id = choices.below(self.0.len());
-        let other = choices.below(self.0.len());
-        let is_bulk = choices.flag();
-        let person = self.person(id);
-        let name = self.0[id].name.clone();
-        let path = format!("profiles/{name}");
-
-        let (method, path, body, expected) = match choices.below(13) {
-            0 | 1 => {
-                let attributes = Map::from_iter([(format!("a{number}"), json!(1))]);
-                self.0[person].attributes.extend(attributes.clone());
-                match is_bulk {
-                    true => (
-                        "POST",
-                        "import/profiles".to_owned(),
-                        json!({"customerId": name, "attributes": attributes}),
-                        200,
-                    ),
-                    false => ("PATCH", path, json!({"attributes": attributes}), 200),
-                }
-            }
-            2 | 3 => {
-                self.0[person].is_opted_out = true;
-                self.0[id].is_opted_out = true;
-                match is_bulk {
-                    true => ("POST", "import/opt-outs".to_owned(), json!({"customerId": name}), 200),
-                    false => ("PUT", format!("{path}/preferences"), json!({"optOuts": [{"scope": "all"}]}), 200),
-                }
-            }
-            4 => ("DELETE", format!("{path}/opt-outs"), Value::Null, self.opt_in(id)),
-            5 => ("DELETE", path, Value::Null, self.erase(id)),
-            6 => {
-                self.0[id].link = None;
-                ("DELETE", format!("{path}/alias"), Value::Null, 204)
-            }
-            7..=9 => {
-                let number = other % 2;
-                let has_moved = [id, person].iter().any(|known| self.0[*known].moved_orders.contains(&number));
-                let Id { orders, erased_orders, .. } = &mut self.0[person];
-                let is_new = !has_moved && !erased_orders.contains_key(&number) && !orders.contains_key(&number);
-                orders.extend(is_new.then_some((number, None)));
-                self.0[id].moved_orders.extend((id != person).then_some(number));
-
-                eprintln!("order {number} of {name}");
-                let answer = try_order(shop, &name, &number.to_string(), 10).await;
-                assert!(answer["repeat"] == !is_new || has_moved && is_refused_as_moved(&answer), "{answer}");
-                return;
-            }
-            _ => ("POST", format!("{path}/merge"), json!({"from": self.0[other].name}), self.merge(other, id)),
-        };
-
-        eprintln!("{method} {path} {body}");
-        assert_eq!(status(shop, method, &path, body).await, expected);
-    }
-
-    async fn check(&self, shop: &Shop) {
-        for (id, Id { name, .. }) in self.0.iter().enumerate() {
-            let person = &self.0[self.person(id)];
-            let profile = shop.node.call("GET", &format!("/api/v1/profiles/{name}"), "").await.json();
-
-            assert_eq!(profile["customerId"].as_str().unwrap_or(name), person.name);
-            assert_eq!(profile["attributes"].as_object().cloned().unwrap_or_default(), person.attributes, "{name}");
-            assert_eq!(names(&shop.simulate(name).await).is_empty(), person.is_opted_out, "{name}");
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn all_ids_of_a_person_act_alike_and_only_an_opt_in_lifts_an_opt_out() {
-    let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1000})).await;
-    for seed in 0..soak(12) {
-        let bytes = random_bytes(seed);
-        let mut choices = Choices::new(&bytes);
-        let ids = ["a", "b", "c", "d", "visitor:web:v", "visitor:web:w"];
-        let mut people = People(ids.map(|id| Id { name: format!("{id}{seed}"), ..Id::default() }));
-
-        for number in 1..=32_u32 {
-            people.step(&shop, &mut choices, number).await;
-            if number.is_multiple_of(4) {
-                people.check(&shop).await;
-            }
-        }
-    }
 }
 
 #[tokio::test(start_paused = true)]

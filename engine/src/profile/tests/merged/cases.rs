@@ -476,7 +476,7 @@ fn a_merged_id_refuses_a_new_order_rather_than_forget_an_old_one() {
     merge_within(&mut state, START, 1, "kiosk", "ann").unwrap();
     let mut remember = |hashes: std::ops::Range<usize>| {
         let orders = hashes.map(|hash| (hash as u64, START.plus_ms(DAY_MS))).collect();
-        let left = LeftBehind { opt_outs: Vec::new(), orders };
+        let left = LeftBehind { orders, ..LeftBehind::default() };
         run(&mut state, START, step("kiosk", MERGE, MergeStep::Remember(left)))
     };
 

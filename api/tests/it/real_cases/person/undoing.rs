@@ -1,0 +1,167 @@
+//! What remains of a link after it has ended: opt-ins hold, and the ids of one person stay together.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::{merge, opt_out, status};
+use crate::real_cases::{Shop, names};
+
+const DEVICE: &str = "visitor:web:v";
+
+async fn delete(shop: &Shop, path: &str) {
+    assert_eq!(status(shop, "DELETE", &format!("profiles/{path}"), Value::Null).await, 204, "{path}");
+}
+
+async fn link(shop: &Shop, from: &str, into: &str) {
+    assert_eq!(merge(shop, from, into).await, 200, "{from} into {into}");
+}
+
+async fn is_out(shop: &Shop, id: &str) -> bool {
+    names(&shop.simulate(id).await).is_empty()
+}
+
+async fn person_of(shop: &Shop, id: &str) -> String {
+    let profile = shop.node.call("GET", &format!("/api/v1/profiles/{id}"), "").await.json();
+    profile["customerId"].as_str().unwrap_or(id).to_owned()
+}
+
+/// Returns a shop in which Ann has lifted an opt-out that she got from her device.
+async fn after_opt_in() -> Shop {
+    let shop = Shop::open().await;
+    opt_out(&shop, DEVICE).await;
+    link(&shop, DEVICE, "ann").await;
+    assert!(is_out(&shop, "ann").await);
+    delete(&shop, "ann/opt-outs").await;
+    shop
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_device_gives_its_opt_out_to_each_user_once() {
+    let shop = after_opt_in().await;
+    link(&shop, DEVICE, "ben").await;
+    assert!(is_out(&shop, "ben").await);
+    delete(&shop, "ben").await;
+    assert!(is_out(&shop, DEVICE).await);
+
+    link(&shop, DEVICE, "ann").await;
+    assert!(!is_out(&shop, "ann").await);
+
+    link(&shop, DEVICE, "cy").await;
+    link(&shop, "ann", "ann-2").await;
+    link(&shop, DEVICE, "ann-2").await;
+    assert!(!is_out(&shop, "ann-2").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_in_outlasts_the_link_and_the_profile_of_the_device() {
+    let shop = after_opt_in().await;
+    for _ in 0..4 {
+        shop.node.clock.advance(Duration::from_secs(90 * 24 * 3600));
+        tokio::time::sleep(Duration::from_secs(15)).await;
+    }
+
+    assert!(is_out(&shop, DEVICE).await);
+    link(&shop, DEVICE, "ann").await;
+    assert!(!is_out(&shop, "ann").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_opt_out_on_the_device_reaches_a_user_who_has_opted_in() {
+    for user in [None, Some("ben")] {
+        let shop = after_opt_in().await;
+        match user {
+            None => delete(&shop, &format!("{DEVICE}/alias")).await,
+            Some(user) => link(&shop, DEVICE, user).await,
+        }
+
+        opt_out(&shop, DEVICE).await;
+        link(&shop, DEVICE, "ann").await;
+        assert!(is_out(&shop, "ann").await, "{user:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_out_of_another_scope_does_not_bring_the_lifted_one_back() {
+    let shop = after_opt_in().await;
+    delete(&shop, &format!("{DEVICE}/alias")).await;
+    let patch = json!({"optOut": [{"scope": "offer", "id": "a"}]});
+    shop.call("PATCH", &format!("profiles/{DEVICE}/preferences"), patch).await;
+    link(&shop, DEVICE, "ann").await;
+
+    let preferences = shop.get("profiles/ann/preferences").await;
+    let scopes = Vec::from_iter(preferences["optOuts"].as_array().unwrap().iter().map(|opt_out| &opt_out["scope"]));
+    assert_eq!(scopes, ["offer"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_merge_copies_an_opt_out_once() {
+    for (from, opts_out, opts_in) in [(DEVICE, DEVICE, "ann"), ("lead", "lead", "ann"), ("lead", "ann", "lead")] {
+        let shop = Shop::open().await;
+        for (id, attribute) in [(from, "first"), ("ann", "second")] {
+            shop.put(&format!("profiles/{id}"), json!({"attributes": {attribute: "x".repeat(40_000)}})).await;
+        }
+        opt_out(&shop, opts_out).await;
+        assert_eq!(merge(&shop, from, "ann").await, 409);
+        assert!(is_out(&shop, opts_in).await);
+
+        delete(&shop, &format!("{opts_in}/opt-outs")).await;
+        assert_eq!(merge(&shop, from, "ann").await, 409);
+        assert!(!is_out(&shop, opts_in).await, "{opts_in}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_in_under_an_alias_holds_after_the_alias_has_ended() {
+    let shop = Shop::open().await;
+    opt_out(&shop, "lead").await;
+    link(&shop, "lead", "ann").await;
+    delete(&shop, "lead/opt-outs").await;
+
+    delete(&shop, "lead/alias").await;
+    assert!(!is_out(&shop, "lead").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn ending_an_alias_takes_back_the_ids_that_came_with_it() {
+    let shop = Shop::open().await;
+    shop.put("profiles/ben", json!({"attributes": {"city": "Bonn"}})).await;
+    for (from, into) in [("buyer", "lead"), ("lead", "ann"), ("card", "ann"), ("ben-old", "ben")] {
+        link(&shop, from, into).await;
+    }
+
+    // The merges into Ann are older than the record of an ended link.
+    shop.node.clock.advance(Duration::from_secs(40 * 24 * 3600));
+    link(&shop, DEVICE, "ann").await;
+    link(&shop, "ann", "ben").await;
+    opt_out(&shop, "card").await;
+    for _ in 0..2 {
+        delete(&shop, "ann/alias").await;
+    }
+
+    let persons = [("buyer", "ann"), ("lead", "ann"), ("card", "ann"), (DEVICE, DEVICE), ("ben-old", "ben")];
+    for (id, person) in persons {
+        assert_eq!(person_of(&shop, id).await, person, "{id}");
+    }
+    assert!(is_out(&shop, "ann").await, "the opt-out under her card is hers");
+
+    delete(&shop, "lead/alias").await;
+    assert_eq!(person_of(&shop, "buyer").await, "lead");
+
+    for id in ["buyer", "card"] {
+        delete(&shop, id).await;
+    }
+    assert_eq!(shop.get("profiles/ben").await["attributes"]["city"], "Bonn");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_id_whose_own_alias_has_ended_is_not_taken_back() {
+    let shop = Shop::open().await;
+    for (from, into) in [("buyer", "lead"), ("lead", "ann"), ("ann", "ben")] {
+        link(&shop, from, into).await;
+    }
+
+    delete(&shop, "lead/alias").await;
+    delete(&shop, "ann/alias").await;
+    assert_eq!([person_of(&shop, "buyer").await, person_of(&shop, "lead").await], ["lead", "lead"]);
+}

@@ -1,0 +1,98 @@
+//! The customers who have received an id's opt-outs (docs/adr/0079).
+//!
+//! Law "Once per person": an id gives an opt-out to a person only once. So the next sign-in on an opted-out device does not
+//! undo that person's opt-in. A new opt-out under the id reaches everybody again, also if the id had that opt-out already.
+
+use bincode::{Decode, Encode};
+
+use crate::keys::{CustomerId, OptOut};
+use crate::limits::INTERACTIONS_PER_PROFILE;
+use crate::profile::command::patch::SetPatch;
+use crate::profile::state::InteractionHistory;
+use crate::profile::state::merges::Merges;
+
+/// One of an id's opt-outs, and a customer who has received it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct GivenOptOut {
+    pub(crate) opt_out: OptOut,
+    /// The keyed hash of the customer's id.
+    pub(crate) person: u64,
+}
+
+impl InteractionHistory {
+    /// Returns the opt-outs that a person has not received from this id. `ids` has the keyed hashes of the person's ids.
+    /// O(opt-outs · receivers).
+    pub fn opt_outs_for(&self, ids: &[u64]) -> Vec<OptOut> {
+        let given = self.merges.given_opt_outs().iter().filter(|given| ids.contains(&given.person));
+        let received = Vec::from_iter(given.map(|given| given.opt_out));
+        self.opt_outs.iter().copied().filter(|opt_out| !received.contains(opt_out)).collect()
+    }
+
+    /// Adds the opt-outs of a merge's `source` that this person, whose ids have the keyed hashes `ids`, has not received.
+    pub(crate) fn receive_opt_outs(&mut self, source: &InteractionHistory, ids: &[u64]) {
+        for opt_out in source.opt_outs_for(ids) {
+            let mut receivers = source.merges.receivers_of(opt_out);
+            // The opt-out now stands for the calls of both ids, so a receiver must have had it from both.
+            if self.opt_outs.contains(&opt_out) {
+                let own = self.merges.receivers_of(opt_out);
+                receivers.retain(|person| own.contains(person));
+            }
+
+            self.bar(opt_out);
+            receivers.into_iter().for_each(|person| self.merges.note_given(&[opt_out], person));
+        }
+    }
+
+    /// Adds a new opt-out to the id itself, also if the id is linked to another profile.
+    pub(crate) fn bar(&mut self, opt_out: OptOut) {
+        self.merges.forget_given(|given| given.opt_out == opt_out);
+        let own = self.merges.opt_outs_of_alias().unwrap_or(&mut self.opt_outs);
+        if let Err(index) = own.binary_search(&opt_out) {
+            own.insert(index, opt_out);
+        }
+    }
+
+    /// Removes the id's own opt-outs that `patch` clears or removes.
+    pub(crate) fn lift(&mut self, patch: &SetPatch<OptOut>) {
+        let is_lifted = |opt_out: &OptOut| patch.clear || patch.remove.contains(opt_out);
+        self.merges.forget_given(|given| is_lifted(&given.opt_out));
+        let own = self.merges.opt_outs_of_alias().unwrap_or(&mut self.opt_outs);
+        own.retain(|opt_out| !is_lifted(opt_out));
+    }
+}
+
+impl Merges {
+    /// Returns the ids that lead to this profile until they are ended.
+    pub fn aliases(&self) -> impl Iterator<Item = &CustomerId> {
+        self.joined().filter(|arrival| arrival.is_alias).map(|arrival| &arrival.from)
+    }
+
+    fn receivers_of(&self, opt_out: OptOut) -> Vec<u64> {
+        self.given_opt_outs().iter().filter(|given| given.opt_out == opt_out).map(|given| given.person).collect()
+    }
+
+    /// Notes that `person` has received `opt_outs`. A full list drops its oldest entries, so that those customers get
+    /// their opt-outs once more.
+    pub(crate) fn note_given(&mut self, opt_outs: &[OptOut], person: u64) {
+        self.forget_given(|given| given.person == person && opt_outs.contains(&given.opt_out));
+        self.change(|known| {
+            let given = &mut known.given_opt_outs;
+            given.extend(opt_outs.iter().map(|&opt_out| GivenOptOut { opt_out, person }));
+            given.drain(..given.len().saturating_sub(INTERACTIONS_PER_PROFILE));
+            given.shrink_to_fit();
+        });
+    }
+
+    /// Notes that what the customer `from` has received has gone on to `into`.
+    pub(crate) fn pass_given(&mut self, from: u64, into: u64) {
+        let given = self.given_opt_outs().iter().filter(|given| given.person == from);
+        let opt_outs = Vec::from_iter(given.map(|given| given.opt_out));
+        self.note_given(&opt_outs, into);
+    }
+
+    pub(crate) fn forget_given(&mut self, is_meant: impl Fn(&GivenOptOut) -> bool) {
+        if self.given_opt_outs().iter().any(&is_meant) {
+            self.change(|known| known.given_opt_outs.retain(|given| !is_meant(given)));
+        }
+    }
+}
