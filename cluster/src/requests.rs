@@ -500,6 +500,11 @@ impl Found {
         self.history().map_or(&[], |history| &history.opt_outs)
     }
 
+    /// Returns true if a merge has given any of the id's opt-outs to a customer.
+    pub fn has_given_opt_outs(&self) -> bool {
+        self.history().is_some_and(|history| history.merges.has_given_opt_outs())
+    }
+
     /// Returns the orders that the person's ids keep after an erasure, sorted by hash.
     pub(crate) fn orders_after_erasure(&self) -> Vec<ErasedOrder> {
         let mut orders = self.history().map(|history| history.orders_after_erasure(&self.customer)).unwrap_or_default();

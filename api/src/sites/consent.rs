@@ -140,7 +140,9 @@ impl Visit {
         let found = self.own_profile(person).await?;
 
         let stored = found.opt_outs().iter();
-        if self.opt_outs().iter().all(|opt_out| stored.clone().any(|known| known == opt_out) != is_given) {
+        let is_stored = self.opt_outs().iter().all(|opt_out| stored.clone().any(|known| known == opt_out) != is_given);
+        // An alias has a copy of its own. A new opt-out must also reach the users who have lifted an earlier one.
+        if is_stored && found.customer == *customer && (is_given || !found.has_given_opt_outs()) {
             self.renew_opt_out(person, &found).await;
             return Ok(());
         }

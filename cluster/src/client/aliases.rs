@@ -1,91 +1,169 @@
-//! Ends the link of a merged id (docs/adr/0079).
+//! Keeps what an id needs after its link has ended, and ends links (docs/adr/0079).
 //!
 //! The ids that were merged into a customer lead to that customer's person only because of the customer's own merge.
-//! So when a customer's alias ends, its aliases go back to it, and its devices sign out.
-
-use std::sync::OnceLock;
+//! So when a customer's alias ends, its aliases go back to it, and its devices sign out. That customer is their *parent*.
+//! Meanwhile, the parent remembers the opt-outs, opt-ins and orders under those ids as its own.
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::apply::merging::Unmergeable;
-use proffer_engine::profile::command::MergeStep;
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::state::merges::MergeId;
+use proffer_engine::profile::command::{LeftBehind, MergeStep};
+use proffer_engine::profile::state::InteractionHistory;
+use proffer_engine::profile::state::merges::{MergeId, Merges};
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
-use crate::client::merging::{Pair, in_batches};
-use crate::requests::{Call, Found};
-use crate::routing::repeat;
+use crate::client::merging::{Merging, Pair, in_batches};
+use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
+use crate::requests::Call;
 use crate::types::error::Error;
 
+impl Merging {
+    /// Returns the aliases through which the source leads to the target.
+    async fn parents(&self, of: Pair<'_>, deadline: Instant) -> Result<Vec<CustomerId>, Error> {
+        let client = &self.leader_client;
+        let lookup = Lookup::Parents { customer: of.target.clone(), of: of.source.clone() };
+        let request = ShardRequest::Lookup(of.tenant.clone(), lookup);
+        let answer = client.call_slot(client.local.slot(of.tenant, of.target), &request, deadline).await?;
+        if let ShardAnswer::Customers(parents, _) = answer { Ok(parents) } else { Err(Error::Unknown) }
+    }
+
+    /// Has the source's parents remember the opt-outs and orders that a merge brings to the target.
+    pub(super) async fn tell_parents_of_merge(
+        &self,
+        of: Pair<'_>,
+        history: &InteractionHistory,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        for parent in self.parents(of, deadline).await? {
+            let left = LeftBehind::of_merged(history, self.leader_client.local.slot_key.digest(of.tenant, &parent.0));
+            let given = MergeStep::NoteGiven { person: parent.clone(), opt_outs: left.opt_outs.add.clone() };
+            let remember =
+                |left| self.step(of, &parent, MergeStep::Remember { into: of.target.clone(), left }, deadline);
+
+            // A page can invent orders at will, and an order in the parent's way must not stop the merge.
+            let left = if of.trust == Trust::Key { left } else { left.without_orders() };
+            match remember(left.clone()).await {
+                Err(Error::Order(_)) => remember(left.without_orders()).await?,
+                remembered => remembered?,
+            }
+            self.step(of, of.source, given, deadline).await?;
+        }
+        Ok(())
+    }
+}
+
 impl Handle {
+    /// Has a merged id and its parents note the opt-outs and orders that a call under it is about to store in the profile `into`.
+    ///
+    /// # Errors
+    /// [`Error::Order`] if an earlier user of one of those ids has one of the orders; and see [`Error`].
+    pub(super) async fn remember(
+        &self,
+        tenant: &TenantId,
+        id: &CustomerId,
+        into: &CustomerId,
+        mut left: LeftBehind,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        // A device keeps its opt-outs for its next user, and lifts none of a customer.
+        if id.is_visitor() {
+            left.opt_outs.clear = false;
+            left.opt_outs.remove.clear();
+        }
+
+        let of = Pair { tenant, source: id, target: into, merge: MergeId::default(), trust: Trust::Key };
+        let parents = self.inner.merging().parents(of, deadline).await?;
+        let chain = Vec::from_iter(std::iter::once(id).chain(&parents));
+        for (place, at) in chain.iter().enumerate().rev() {
+            let step = MergeStep::Remember { into: into.clone(), left: left.clone() };
+            self.take_step(tenant, at, of.merge, step, deadline).await?;
+
+            if let Some(parent) = chain.get(place + 1).filter(|_| !left.opt_outs.add.is_empty()) {
+                let step = MergeStep::NoteGiven { person: (*parent).clone(), opt_outs: left.opt_outs.add.clone() };
+                self.take_step(tenant, at, of.merge, step, deadline).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Unlinks an id from the profile that it was merged into. The id gets an empty profile with its own opt-outs, and
     /// with the aliases that it had before its merge. Does nothing if the id is not linked.
     ///
     /// # Errors
-    /// See [`Error`]. A retry completes a call that has failed.
+    /// Any error of [`Handle::merge_profiles`] for those aliases. A retry within a day completes a call that has failed.
     pub async fn end_alias(&self, tenant: &TenantId, alias: &CustomerId, deadline: Instant) -> Result<(), Error> {
         // The target's record of a visitor expires by itself.
-        // An ended alias still names its target, so a retry finds the person.
-        let target = if alias.is_visitor() { None } else { self.links(tenant, alias, deadline).await?.0 };
-        let person = match target {
-            Some(target) => Some(self.find_profile(tenant, &target, deadline).await?),
-            None => None,
-        };
+        if alias.is_visitor() {
+            return self.take_step(tenant, alias, MergeId::default(), MergeStep::Unlink, deadline).await;
+        }
 
-        self.take_step(tenant, alias, MergeId::default(), MergeStep::Unlink, deadline).await?;
-        let Some(person) = person else { return Ok(()) };
-        Box::pin(self.take_back_ids(alias, &person, deadline)).await.map_err(Error::in_doubt)
+        // An ended alias still names its target, so a retry finds the person.
+        let (target, own) = self.links(tenant, alias, deadline).await?;
+        let Some(target) = target.as_ref().or(own.returning_from()) else { return Ok(()) };
+        let person = self.find_profile(tenant, target, deadline).await?;
+        let merges = person.history().map(|history| history.merges.clone()).unwrap_or_default();
+
+        let ended = Box::pin(self.leave_person(tenant, alias, (&person.customer, &merges), deadline)).await;
+        let may_be_partial = |error: &Error| error.retryable() && !matches!(error, Error::QuotaExceeded(_));
+        ended.map_err(|error| if may_be_partial(&error) { error.in_doubt() } else { error })
     }
 
-    /// Tells `person` that `alias` has ended, and returns the ids that came with that alias to it.
-    async fn take_back_ids(&self, alias: &CustomerId, person: &Found, deadline: Instant) -> Result<(), Error> {
-        let tenant = &person.view.tenant;
-        let Some(merges) = person.history().map(|history| &history.merges) else { return Ok(()) };
+    /// Ends the links of `alias` and of the ids that came with it to `person`, and merges those ids as they were before.
+    async fn leave_person(
+        &self,
+        tenant: &TenantId,
+        alias: &CustomerId,
+        (person, merges): (&CustomerId, &Merges),
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let step_at = |id, merge, step| self.take_step(tenant, id, merge, step, deadline);
         let records = merges.joined().filter(|arrival| arrival.from == *alias);
         let Some(last) = records.max_by_key(|arrival| (arrival.is_alias, arrival.ended_at, arrival.at)) else {
-            return Ok(());
+            step_at(alias, MergeId::default(), MergeStep::Unlink).await?;
+            return step_at(alias, MergeId::default(), MergeStep::NoteReturn(None)).await;
         };
 
         // Each step names its merge, so an id that has another link by now keeps it.
-        let descendants = merges.descendants(last.merge);
-        let unlinks = descendants.iter().map(|(arrival, _)| {
-            self.take_step(tenant, &arrival.from, arrival.merge, MergeStep::Unlink, deadline).boxed()
-        });
+        let mut returning = merges.descendants(last.merge);
+        let unlinks =
+            returning.iter().map(|(arrival, _)| step_at(&arrival.from, arrival.merge, MergeStep::Unlink).boxed());
         in_batches(unlinks.collect()).await?;
-        self.take_step(tenant, &person.customer, last.merge, MergeStep::Unlink, deadline).await?;
 
-        // The deepest ids go first, so that each one comes with the same parent as before.
-        let mut children = Vec::new();
-        for (arrival, parent) in descendants.into_iter().rev().filter(|(arrival, _)| !arrival.from.is_visitor()) {
-            if parent == alias {
-                children.push((MergeId(self.local().entropy.u64()), arrival.from.clone()));
-            } else {
-                unless_merged_elsewhere(
-                    self.merge_profiles(tenant, parent, &arrival.from, Call::until(deadline)).await,
-                )?;
-            }
+        returning.retain(|(arrival, _)| !arrival.from.is_visitor());
+        if !returning.is_empty() {
+            step_at(alias, MergeId::default(), MergeStep::NoteReturn(Some(person.clone()))).await?;
         }
-        if children.is_empty() {
+        step_at(alias, MergeId::default(), MergeStep::Unlink).await?;
+        step_at(person, last.merge, MergeStep::Unlink).await?;
+        if returning.is_empty() {
             return Ok(());
         }
 
-        // If this call fails after the next step, the leader of the alias's shard finishes the merges.
-        self.take_step(tenant, alias, MergeId::default(), MergeStep::ExpectBack(children.clone()), deadline).await?;
-        let merges = children.iter().map(async |(merge, source)| {
-            let of = Pair { tenant, source, target: alias, merge: *merge, trust: Trust::Key };
-            let in_doubt = OnceLock::new();
-            unless_merged_elsewhere(repeat(deadline, || self.finish_merge(of, &in_doubt, deadline)).await.map(drop))
-        });
-        in_batches(merges.map(FutureExt::boxed).collect()).await.map(drop)
+        // The deepest ids go first, because their parents are not linked yet.
+        for siblings in returning.chunk_by(|(_, one), (_, next)| one == next).rev() {
+            let merges =
+                siblings.iter().map(|(arrival, parent)| self.merge_back(tenant, parent, &arrival.from, deadline));
+            in_batches(merges.collect()).await?;
+        }
+        step_at(alias, MergeId::default(), MergeStep::NoteReturn(None)).await
     }
-}
 
-/// Accepts that an id was merged into another customer after its link had ended.
-fn unless_merged_elsewhere(merged: Result<(), Error>) -> Result<(), Error> {
-    match merged {
-        Err(Error::Unmergeable(Unmergeable::AlreadyMerged { .. })) => Ok(()),
-        merged => merged,
+    /// Merges `id` into `parent`, unless it was merged into another customer after its link had ended.
+    fn merge_back<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        parent: &'a CustomerId,
+        id: &'a CustomerId,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            match self.merge_profiles(tenant, parent, id, Call::until(deadline)).await {
+                Err(Error::Unmergeable(Unmergeable::AlreadyMerged { .. })) => Ok(()),
+                merged => merged,
+            }
+        })
     }
 }

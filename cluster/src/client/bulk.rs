@@ -359,7 +359,7 @@ async fn write_chunks(
 
         let ShardRequest::Write { ops: chunk, .. } = request else { unreachable!("the request was built above") };
         let mut postponed: BTreeMap<_, _> = postponed.into_iter().collect();
-        let moved = postponed.iter().filter(|(_, target)| target.is_some()).map(|(at, _)| (*at, &chunk[*at]));
+        let moved = postponed.iter().filter_map(|(at, target)| Some((*at, &chunk[*at], target.clone()?)));
         for (at, error) in remember_all(&handle, moved.collect(), deadline).await {
             postponed.remove(&at);
             written.refuse(places[at].0.clone(), &error);
@@ -385,12 +385,17 @@ async fn write_chunks(
     (written, Vec::new())
 }
 
-/// Has the merged ids of operations remember their opt-outs and orders. Returns the places at which that has failed.
-async fn remember_all(handle: &Handle, ops: Vec<(usize, &ShardOp)>, deadline: Instant) -> Vec<(usize, Error)> {
-    let calls = ops.into_iter().filter_map(|(at, op)| {
+/// Has the merged ids of operations remember their opt-outs and orders. Each comes with its place and its target.
+/// Returns the places at which that has failed.
+async fn remember_all(
+    handle: &Handle,
+    ops: Vec<(usize, &ShardOp, CustomerId)>,
+    deadline: Instant,
+) -> Vec<(usize, Error)> {
+    let calls = ops.into_iter().filter_map(|(at, op, into)| {
         let (tenant, customer) = op.customer()?;
         let left = Some(LeftBehind::of(op)).filter(|left| left != LeftBehind::NOTHING)?;
-        let call = handle.remember(tenant, customer, left, deadline);
+        let call = async move { handle.remember(tenant, customer, &into, left, deadline).await };
         Some(call.map(move |result| Ok(result.err().map(|error| (at, error)))).boxed())
     });
     in_batches(calls.collect()).await.into_iter().flatten().flatten().collect()

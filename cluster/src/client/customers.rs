@@ -427,7 +427,8 @@ impl Handle {
             match self.call(view, &customer, retry, request, deadline).await {
                 Err(Error::Moved { into }) if moves < MOVES_MAX => {
                     if customer == *named && left != LeftBehind::NOTHING {
-                        let remembered = Box::pin(self.remember(&view.tenant, named, left.clone(), deadline)).await;
+                        let remembered =
+                            Box::pin(self.remember(&view.tenant, named, &into, left.clone(), deadline)).await;
                         remembered.map_err(|error| if in_doubt { error.in_doubt() } else { error })?;
                     }
                     customer = into;
@@ -463,7 +464,8 @@ impl Handle {
                 Ok(CallResult::Decided(_) | CallResult::DecidedElsewhere(_)) => return Err(Error::Unknown),
                 Err(Error::Moved { into }) if moves < MOVES_MAX => {
                     if customer == keyed.customer && left != LeftBehind::NOTHING {
-                        let remembered = Box::pin(self.remember(&view.tenant, &customer, left.clone(), deadline)).await;
+                        let remembered =
+                            Box::pin(self.remember(&view.tenant, &customer, &into, left.clone(), deadline)).await;
                         remembered.map_err(|error| doubt(error, in_doubt))?;
                     }
                     customer = into;

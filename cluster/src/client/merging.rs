@@ -18,7 +18,7 @@ use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::apply::merging::{OpenMerge, Unmergeable};
 use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{LeftBehind, Merge, MergeStep, ProfileTransfer, ShardOp};
+use proffer_engine::profile::command::{Merge, MergeStep, ProfileTransfer, ShardOp};
 use proffer_engine::profile::state::merges::{Arrival, Arriving, Leaving, MergeId, Merges};
 use proffer_engine::profile::state::suppression::ErasedOrder;
 use proffer_engine::time::{Span, Timestamp};
@@ -78,10 +78,14 @@ impl Merging {
 
     /// Freezes the source profile of a merge and copies its contents to the target. Aborts a merge that cannot succeed.
     /// Returns the merges that the target inherits.
-    async fn bring(&self, of: Pair<'_>, deadline: Instant) -> Result<Vec<Arrival>, Error> {
-        let receive = |transfer: Box<ProfileTransfer>| {
+    async fn bring(&self, of: Pair<'_>, has_parent: bool, deadline: Instant) -> Result<Vec<Arrival>, Error> {
+        let receive = |transfer: Box<ProfileTransfer>| async move {
+            if let Some(history) = transfer.interactions.as_deref().filter(|_| has_parent) {
+                Box::pin(self.tell_parents_of_merge(of, history, deadline)).await?;
+            }
+
             let inherited = transfer.arrivals.clone();
-            self.step(of, of.target, MergeStep::Receive(transfer), deadline).map_ok(|()| inherited)
+            self.step(of, of.target, MergeStep::Receive(transfer), deadline).await.map(|()| inherited)
         };
         let moved = self.seal(of, deadline).and_then(receive).await;
         if moved.as_ref().is_err_and(|error| !error.retryable()) {
@@ -211,7 +215,9 @@ impl Merging {
 
         let resumed = match arriving {
             Some(Arriving::Expected) => {
-                self.bring(arrives, soon()).and_then(|inherited| self.part(arrives, inherited, soon())).await
+                self.bring(arrives, open.has_parent, soon())
+                    .and_then(|inherited| self.part(arrives, inherited, soon()))
+                    .await
             }
             Some(Arriving::Received | Arriving::Settled) => self.part(arrives, open.inherited.clone(), soon()).await,
             None => {
@@ -330,7 +336,7 @@ impl Handle {
         repeat(call.deadline, || async {
             let mut target = customer.clone();
             for _ in 0..=MOVES_MAX {
-                match self.try_to_merge(tenant, &target, from, call).await {
+                match self.try_to_merge(tenant, (&target, customer), from, call).await {
                     // People share devices, so a visitor's link must not decide which customers become one.
                     Err(FailedStep::AtMostOnce(Error::Moved { into })) if !target.is_visitor() => {
                         if into == *from {
@@ -364,20 +370,6 @@ impl Handle {
         self.end_alias(tenant, visitor, deadline).await.map(|()| true)
     }
 
-    /// Has a merged id note the opt-outs and orders that a call under it is about to store in another profile.
-    ///
-    /// # Errors
-    /// [`Error::Order`] if an earlier user of the id has one of the orders; and see [`Error`].
-    pub(super) async fn remember(
-        &self,
-        tenant: &TenantId,
-        id: &CustomerId,
-        left: LeftBehind,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        self.take_step(tenant, id, MergeId::default(), MergeStep::Remember(left), deadline).await
-    }
-
     /// Returns the customer that `id` was merged into, if any, and the merges that `id` knows of.
     pub(super) async fn links(
         &self,
@@ -393,16 +385,17 @@ impl Handle {
         Ok((merges.away().map(|away| away.into.clone()), merges))
     }
 
+    /// Merges `from` into `customer`, whom the caller has `named` by that id or by an alias.
     async fn try_to_merge(
         &self,
         tenant: &TenantId,
-        customer: &CustomerId,
+        (customer, named): (&CustomerId, &CustomerId),
         from: &CustomerId,
         call @ Call { deadline, .. }: Call,
     ) -> Result<(), FailedStep> {
         loop {
             let merge = MergeId(self.local().entropy.u64());
-            let step = MergeStep::Expect { from: from.clone() };
+            let step = MergeStep::Expect { from: from.clone(), through: (named != customer).then(|| named.clone()) };
             let expect = Box::new(Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step });
             // A second merge could undo a sign-out. So the call never starts over after an unknown outcome.
             self.write_one(tenant, customer, ShardOp::Merge(expect), call).await.map_err(FailedStep::AtMostOnce)?;
@@ -424,7 +417,7 @@ impl Handle {
     /// Completes this merge, or another call's open merge of the same profiles. Returns false if the target knows neither.
     ///
     /// `in_doubt` keeps the id of the merge that an earlier attempt may have completed.
-    pub(super) async fn finish_merge(
+    async fn finish_merge(
         &self,
         of: Pair<'_>,
         in_doubt: &OnceLock<MergeId>,
@@ -444,7 +437,7 @@ impl Handle {
         let of = Pair { merge: arrival.merge, ..of };
         let mut inherited = merges.inherited(of.merge);
         if arrival.arriving == Arriving::Expected {
-            let brought = merging.bring(of, deadline).await;
+            let brought = merging.bring(of, arrival.parent.is_some(), deadline).await;
             if brought == Err(Error::Unknown) {
                 in_doubt.get_or_init(|| of.merge);
             }
@@ -471,7 +464,8 @@ impl Handle {
     ) -> Result<Option<Span>, Error> {
         let (into, merges) = self.links(tenant, &arrival.from, deadline).await?;
         if into.as_ref() != Some(target) {
-            return Ok(Some(longest_alias(arrival.at)));
+            let noted = Span { from: arrival.ended_at, until: arrival.ended_at };
+            return Ok(Some(if arrival.ended_at > Timestamp(0) { noted } else { longest_alias(arrival.at) }));
         }
         let Some(&Leaving::Unlinked { at, .. }) = merges.away().map(|away| &away.leaving) else { return Ok(None) };
         Ok(Some(Span { from: at, until: at }))

@@ -117,7 +117,10 @@ impl ShardRequest {
             ShardRequest::Profile { tenant, customer }
             | ShardRequest::Lookup(
                 tenant,
-                Lookup::Transfer { customer, .. } | Lookup::Arrival { customer, .. } | Lookup::Erasure { customer, .. },
+                Lookup::Transfer { customer, .. }
+                | Lookup::Arrival { customer, .. }
+                | Lookup::Parents { customer, .. }
+                | Lookup::Erasure { customer, .. },
             ) => holds(tenant, customer),
             ShardRequest::Lookup(_, Lookup::Forwarded { slot, .. }) => share.slots.contains(*slot),
             ShardRequest::Scan(_, portion) => share.slots.covers(&portion.slots),
@@ -283,6 +286,8 @@ pub(crate) enum Lookup {
     Erasure { customer: CustomerId, at: Timestamp, trust: Trust },
     /// Finds the answer to a call that was forwarded to a profile in `slot`. Without one, the answer is `Seen(false)`.
     Forwarded { call: Box<Forward>, slot: Slot, trust: Trust },
+    /// Lists the aliases through which the id `of` leads to the given profile.
+    Parents { customer: CustomerId, of: CustomerId },
 }
 
 /// The part of a shard that a scan reads.

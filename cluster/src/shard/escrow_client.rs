@@ -125,9 +125,9 @@ impl EscrowClient {
                     | MergeStep::Forget
                     | MergeStep::Suppress { .. }
                     | MergeStep::Redirect { .. }
-                    | MergeStep::Remember(_)
+                    | MergeStep::Remember { .. }
                     | MergeStep::NoteGiven { .. }
-                    | MergeStep::ExpectBack(_)
+                    | MergeStep::NoteReturn(_)
                     | MergeStep::Unlink => Vec::new(),
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));

@@ -175,6 +175,11 @@ pub(super) fn look_up(
             let found = arrivals.iter().find(|arrival| arrival.merge == *merge);
             ShardAnswer::Arriving(found.map(|arrival| arrival.arriving))
         }
+        Lookup::Parents { customer, of } => {
+            let profile = state.profile(&id(customer));
+            let parents = profile.as_deref().and_then(Profile::merges).map(|merges| merges.parents_of(of));
+            ShardAnswer::Customers(parents.unwrap_or_default(), None)
+        }
         Lookup::KnownNames(names) => {
             let is_known = |name: &&String| state.symbols(tenant).is_some_and(|symbols| symbols.find(name).is_some());
             ShardAnswer::Names(names.iter().filter(is_known).cloned().collect())

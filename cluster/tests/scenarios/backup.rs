@@ -264,6 +264,30 @@ async fn a_restore_applies_exactly_the_erasures_that_followed_the_backup_or_the_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restore_does_not_erase_the_ids_that_had_left_the_erased_person() {
+    let cluster = Cluster::of("left-and-erased", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+
+    let [lead, ann, ben] = [0, 1, 2];
+    run_steps(node, [lead, ann], &["Ma"]).await;
+    run_steps(node, [ann, ben], &["Ma", "Ua", "Pa"]).await;
+    sleep(Duration::from_secs(600)).await;
+    let (file, _) = take(node).await;
+    sleep(Duration::from_secs(600)).await;
+    erase(node, ben).await;
+
+    let erasures = node.erasures(Timestamp(0), soon()).await.unwrap();
+    let disk = Arc::new(MemoryDisk::new());
+    let (ports, _) = ports(Arc::clone(&disk) as _, 93);
+    restore(ports, Cursor::new(file), Some(erasures), Vec::new(), None).await.unwrap();
+
+    let other = begin("left-and-back", &disk).await;
+    let found = other.find_profile(&tenant(), &customer(lead), soon()).await.unwrap();
+    assert_eq!((found.exists(), found.customer), (true, customer(ann)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn constant_erasures_do_not_hold_up_a_backup() {
     let cluster = Cluster::of("always-erasing", 1).await;
     let node = cluster.node(1);

@@ -86,6 +86,17 @@ async fn a_second_customer_on_the_browser_gets_nothing_of_the_first() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_second_opt_out_in_the_browser_reaches_a_customer_who_has_opted_in() {
+    let shop = shop().await;
+    for _ in 0..2 {
+        shop.get("/udb/23/optout/i.gif?userKey=v").await;
+        merge(&shop, "visitor:23:v").await;
+        assert_eq!(shop.opt_outs("ann").await, ["channel"]);
+        shop.node.ok("DELETE", "/api/v1/profiles/ann/opt-outs", "").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_browser_keeps_its_own_opt_out_and_does_not_get_the_customers() {
     let shop = shop().await;
     shop.get("/udb/23/optout/i.gif?userKey=out").await;

@@ -1,7 +1,7 @@
 //! Merges two profiles of one person, step by step (docs/adr/0023).
 //!
 //! Each step names its merge and checks the profile's progress, so a repeated, late or reordered step changes nothing.
-//! The exceptions are [`MergeStep::Expect`] and [`MergeStep::ExpectBack`], which callers must not repeat.
+//! The exception is [`MergeStep::Expect`], which callers must not repeat.
 
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
@@ -10,7 +10,7 @@ use crate::budget::loans::{LentTotals, Loan};
 use crate::budget::message::UnitKind;
 use crate::codec::encoded_len;
 use crate::keys::{CustomerId, OptOut, Symbol, TenantId};
-use crate::limits::{MERGED_MS, PROFILE_TRANSFER_BYTES};
+use crate::limits::{ALIAS_END_RETRY_MS, MERGED_MS, PROFILE_TRANSFER_BYTES};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
@@ -110,6 +110,8 @@ pub struct OpenMerge {
     pub trust: Trust,
     /// The merges that the target has inherited from the source. Their ids must be redirected before the source leaves.
     pub inherited: Vec<Arrival>,
+    /// True if the merge has named an alias of the target. Only the target knows that.
+    pub has_parent: bool,
 }
 
 /// Returns the mask for the idempotency keys of a merged customer id. XORing the keys with it keeps them apart from the
@@ -244,10 +246,19 @@ impl ShardState {
                 let other = into.clone();
                 let at = *at;
                 let trust = Trust::Key;
-                open.push(OpenMerge { id: id.clone(), merge, other, arriving: None, at, trust, inherited: Vec::new() });
+                open.push(OpenMerge {
+                    id: id.clone(),
+                    merge,
+                    other,
+                    arriving: None,
+                    at,
+                    trust,
+                    inherited: Vec::new(),
+                    has_parent: false,
+                });
             }
             let arrivals = merges.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Settled);
-            open.extend(arrivals.map(|Arrival { merge, from, at, arriving, trust, .. }| OpenMerge {
+            open.extend(arrivals.map(|Arrival { merge, from, at, arriving, trust, parent, .. }| OpenMerge {
                 id: id.clone(),
                 merge: *merge,
                 other: from.clone(),
@@ -255,6 +266,7 @@ impl ShardState {
                 at: *at,
                 trust: *trust,
                 inherited: merges.inherited(*merge),
+                has_parent: parent.is_some(),
             }));
         }
         open
@@ -267,9 +279,10 @@ impl<L: StateReader> Draft<'_, L> {
         let mut profile = self.open_profile(&id);
         let left_by = profile.away().map(|away| away.merge);
         match &merge.step {
-            MergeStep::Expect { from } => self.expect(&id, &mut profile, merge.merge, from)?,
-            MergeStep::ExpectBack(sources) => {
-                sources.iter().try_for_each(|(merge, from)| self.expect(&id, &mut profile, *merge, from))?
+            MergeStep::Expect { from, through } => self.expect(&mut profile, merge, from, through.as_ref())?,
+            MergeStep::NoteReturn(person) => {
+                let returning = person.clone().map(|person| (person, self.now().plus_ms(ALIAS_END_RETRY_MS)));
+                profile.interactions.get_or_insert_default().merges.change(|known| known.returning = returning)
             }
             MergeStep::NoteGiven { person, opt_outs } => self.note_given(&id, &mut profile, person, opt_outs),
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
@@ -299,25 +312,31 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Redirect { from, into } if left_by == Some(merge.merge) => {
                 self.redirect(&id, &mut profile, from, into)
             }
-            MergeStep::Remember(left) => self.remember(&id, &mut profile, left)?,
+            MergeStep::Remember { into, left } => self.remember(&id, &mut profile, into, left)?,
             MergeStep::Leave | MergeStep::Reopen | MergeStep::Redirect { .. } => {}
         }
         self.store_profile(id, profile);
         Ok(())
     }
 
-    fn expect(&self, id: &ProfileId, profile: &mut Profile, merge: MergeId, from: &CustomerId) -> Result<(), Refusal> {
-        if *from == id.customer {
+    fn expect(
+        &self,
+        profile: &mut Profile,
+        merge: &Merge,
+        from: &CustomerId,
+        through: Option<&CustomerId>,
+    ) -> Result<(), Refusal> {
+        if *from == merge.customer {
             return Err(Refusal::Unmergeable(Unmergeable::Itself));
         }
         let is_alias = !from.is_visitor();
-        if is_alias && id.customer.is_visitor() {
+        if is_alias && merge.customer.is_visitor() {
             return Err(Refusal::Unmergeable(Unmergeable::IntoVisitor));
         }
         profile.check_active(self.now())?;
         let merges = &mut profile.interactions.get_or_insert_default().merges;
         let is_same = |arrival: &Arrival| {
-            arrival.merge == merge || (arrival.from == *from && arrival.arriving != Arriving::Settled)
+            arrival.merge == merge.merge || (arrival.from == *from && arrival.arriving != Arriving::Settled)
         };
         if merges.arrivals().iter().any(is_same) {
             return Ok(());
@@ -325,20 +344,22 @@ impl<L: StateReader> Draft<'_, L> {
         if !merges.has_room(is_alias) {
             return Err(Refusal::Unmergeable(Unmergeable::TooMany));
         }
+        let named = merges.joined().find(|arrival| arrival.is_alias && Some(&arrival.from) == through);
+        let parent = named.map(|alias| alias.merge);
         let from = from.clone();
         let at = self.now();
         let trust = self.trust;
         merges.replace_away(None, at);
         merges.change(|known| {
             known.arrivals.push(Arrival {
-                merge,
+                merge: merge.merge,
                 from,
                 at,
                 arriving: Arriving::Expected,
                 trust,
                 via: None,
                 is_alias,
-                parent: None,
+                parent,
                 ended_at: Timestamp(0),
             })
         });

@@ -115,7 +115,7 @@ impl ShardOp {
             }
             ShardOp::Merge(merge) => match &merge.step {
                 // A full table must not keep the opt-out from the person's own profile.
-                MergeStep::Remember(left) => {
+                MergeStep::Remember { left, .. } => {
                     (left.opt_outs == SetPatch::default()).then_some((&merge.tenant, Priority::OptOut))
                 }
                 MergeStep::Expect { .. } | MergeStep::Seal { .. } => Some((&merge.tenant, Priority::Data)),
@@ -128,7 +128,7 @@ impl ShardOp {
                 | MergeStep::Suppress { .. }
                 | MergeStep::Redirect { .. }
                 | MergeStep::NoteGiven { .. }
-                | MergeStep::ExpectBack(_)
+                | MergeStep::NoteReturn(_)
                 | MergeStep::Unlink => None,
             },
             ShardOp::ListErasure { tenant, .. } => Some((tenant, Priority::Traffic)),

@@ -40,6 +40,8 @@ pub enum MergeStep {
     Expect {
         /// The customer id of the source.
         from: CustomerId,
+        /// The alias of the target that the call has named, if any.
+        through: Option<CustomerId>,
     },
     /// At the source: refuse all further calls until the merge ends.
     Seal {
@@ -81,7 +83,12 @@ pub enum MergeStep {
         into: CustomerId,
     },
     /// At the source of an earlier merge: note what a call under its id is about to store at the target.
-    Remember(LeftBehind),
+    Remember {
+        /// The customer id to which the call goes.
+        into: CustomerId,
+        /// The parts of the call that the source keeps.
+        left: LeftBehind,
+    },
     /// At either profile of a refused merge: note that the other profile has received this one's opt-outs.
     NoteGiven {
         /// The customer id of the other profile.
@@ -89,10 +96,8 @@ pub enum MergeStep {
         /// The opt-outs that it has received.
         opt_outs: Vec<OptOut>,
     },
-    /// At an id whose alias has ended: `Expect` its own earlier aliases, each with the id of a new merge.
-    ///
-    /// It is one step because the first `Expect` makes the id forget its link, which a retry needs to find the others.
-    ExpectBack(Vec<(MergeId, CustomerId)>),
+    /// At an id whose alias ends: note the person from whom it takes its own aliases back, or `None` once it has them.
+    NoteReturn(Option<CustomerId>),
 }
 
 /// The parts of a call under a merged id that must still hold for that id after its link has ended.
@@ -112,6 +117,18 @@ impl LeftBehind {
     /// Adds an order that expires at `until`.
     pub fn add_order(&mut self, order_id: &str, until: Timestamp) {
         self.orders.push((Order::hash_of(order_id, None), until));
+    }
+
+    /// Returns what a merged profile brings to the customer whose id has the keyed hash `person`.
+    pub fn of_merged(history: &InteractionHistory, person: u64) -> Self {
+        let opt_outs = SetPatch { add: history.opt_outs_for(&[person]), ..SetPatch::default() };
+        LeftBehind { opt_outs, orders: history.moving_orders().collect() }
+    }
+
+    /// Returns the same without its orders.
+    #[must_use]
+    pub fn without_orders(self) -> Self {
+        LeftBehind { orders: Vec::new(), ..self }
     }
 
     /// Returns the opt-outs of a patch, or the orders of an import.

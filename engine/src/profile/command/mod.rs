@@ -184,10 +184,9 @@ impl ShardOp {
         match self {
             ShardOp::PutProfile(_) | ShardOp::PutRow(_) | ShardOp::DeleteProfile { .. } => false,
             ShardOp::PatchProfile { patch, .. } => patch.idempotency.is_some(),
-            ShardOp::Merge(merge) => !matches!(
-                merge.step,
-                MergeStep::Expect { .. } | MergeStep::ExpectBack(_) | MergeStep::Unlink | MergeStep::Suppress { .. }
-            ),
+            ShardOp::Merge(merge) => {
+                !matches!(merge.step, MergeStep::Expect { .. } | MergeStep::Unlink | MergeStep::Suppress { .. })
+            }
             ShardOp::Take(_)
             | ShardOp::Respond(_)
             | ShardOp::Event(_)

@@ -46,8 +46,8 @@ pub enum OrderError {
     TooManyFromPages,
     /// The order went to a customer whom the call's id no longer leads to.
     #[error(
-        "names an order that already belongs to an earlier user of this id; send it with that customer's id, \
-         and not with the id of a later user, because the order would count a second time"
+        "names an order that is stored with a customer whom this id was merged into earlier; send it with that \
+         customer's id, and not with the id of a later user of this id, for whom it would count a second time"
     )]
     Moved,
     /// The call would change the counts of an order whose facts were erased with its customer.

@@ -67,6 +67,11 @@ impl Merges {
         self.joined().filter(|arrival| arrival.is_alias).map(|arrival| &arrival.from)
     }
 
+    /// Returns true if any customer has received an opt-out from the id.
+    pub fn has_given_opt_outs(&self) -> bool {
+        !self.given_opt_outs().is_empty()
+    }
+
     fn receivers_of(&self, opt_out: OptOut) -> Vec<u64> {
         self.given_opt_outs().iter().filter(|given| given.opt_out == opt_out).map(|given| given.person).collect()
     }

@@ -77,27 +77,29 @@ impl<L: StateReader> Draft<'_, L> {
         merges.forget_given(|given| given.person == person);
     }
 
-    /// Notes what a call under a linked id is about to store in the person's profile.
+    /// Notes what a call under a linked id is about to store in the profile `into`.
     ///
     /// # Errors
     /// An earlier user of the id has one of the orders, or the id would have too many orders or opt-outs.
-    pub(crate) fn remember(&self, id: &ProfileId, profile: &mut Profile, left: &LeftBehind) -> Result<(), Refusal> {
+    pub(crate) fn remember(
+        &self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        into: &CustomerId,
+        left: &LeftBehind,
+    ) -> Result<(), Refusal> {
         if profile.is_merging() && profile.away().is_some() {
             return Err(Refusal::Moving);
         }
 
         let person = profile.away().map(|away| self.digest_of_person(&id.tenant, &away.into));
         let history = profile.interactions.get_or_insert_default();
-        // A device keeps its opt-outs for its next user.
-        if !id.customer.is_visitor() {
-            history.lift(&left.opt_outs);
-        }
+        history.lift(&left.opt_outs);
         left.opt_outs.add.iter().for_each(|opt_out| history.bar(*opt_out));
+        history.merges.note_given(&left.opt_outs.add, self.digest_of_person(&id.tenant, into));
 
         if let Some(person) = person {
             let merges = &mut history.merges;
-            merges.note_given(&left.opt_outs.add, person);
-
             let is_of_another = |hash| merges.moved_by_hash(hash).is_some_and(|known| known.person != person);
             if left.orders.iter().any(|(hash, _)| is_of_another(*hash)) {
                 return Err(OrderError::Moved.into());
@@ -135,7 +137,7 @@ impl MovedOrder {
 
 impl InteractionHistory {
     /// Returns the hash and the expiry of each order that a merge takes from this history, including the erased ones.
-    fn moving_orders(&self) -> impl Iterator<Item = (u64, Timestamp)> {
+    pub(crate) fn moving_orders(&self) -> impl Iterator<Item = (u64, Timestamp)> {
         let stored = self.orders.iter().filter(|order| !order.id.is_empty());
         let erased = self.merges.erased_orders().iter().filter(|order| order.heirs != Heirs::Nobody);
         let of_stored = stored.map(|order| (Order::hash_of(&order.id, None), order.until));

@@ -8,13 +8,14 @@ use crate::budget::loans::Loan;
 use crate::collections::SortDyn;
 use crate::keys::{CustomerId, OptOut};
 use crate::limits::{
-    ERASED_ORDERS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MERGED_IDS_MAX, MERGED_MS, MERGES_PER_PROFILE,
+    ALIAS_END_RETRY_MS, ERASED_ORDERS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MERGED_IDS_MAX, MERGED_MS,
+    MERGES_PER_PROFILE,
 };
 use crate::profile::command::trust::Trust;
 use crate::profile::state::given_opt_outs::GivenOptOut;
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
-use crate::time::{DAY_MS, Span, Timestamp};
+use crate::time::{Span, Timestamp};
 
 /// The permanent id of one merge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -43,6 +44,9 @@ pub(crate) struct Known {
     pub(crate) moved_orders: Vec<MovedOrder>,
     /// The customers who have received the id's own opt-outs, oldest first.
     pub(crate) given_opt_outs: Vec<GivenOptOut>,
+    /// The person from whom the id is taking its aliases back, and the expiry of this note. The first alias that returns
+    /// replaces `away`, so a retry needs the note to find the others.
+    pub(crate) returning: Option<(CustomerId, Timestamp)>,
 }
 
 /// An order that was reported under a merged id, and that another profile has.
@@ -160,7 +164,7 @@ pub struct Arrival {
     pub via: Option<MergeId>,
     /// True if the source is a customer's id whose link has not been ended. Such a record does not expire.
     pub is_alias: bool,
-    /// The merge of the first customer id that brought this link along. If that id's alias ends, this link ends with it.
+    /// The merge of the alias that the source was merged into. If that alias ends, this link ends with it.
     pub parent: Option<MergeId>,
     /// The time at which the alias ended; 0 if it has not. The record stays for a day more, for a retry of that call.
     pub ended_at: Timestamp,
@@ -168,7 +172,7 @@ pub struct Arrival {
 
 impl Arrival {
     fn expiry(&self) -> Option<Timestamp> {
-        let expiry = self.at.plus_ms(MERGED_MS).max(self.ended_at.plus_ms(DAY_MS));
+        let expiry = self.at.plus_ms(MERGED_MS).max(self.ended_at.plus_ms(ALIAS_END_RETRY_MS));
         (self.arriving == Arriving::Settled && !self.is_alias).then_some(expiry)
     }
 
@@ -295,6 +299,19 @@ impl Merges {
         found
     }
 
+    /// Returns the aliases through which `id` leads to this profile, nearest first. O(arrivals · parents).
+    pub fn parents_of(&self, id: &CustomerId) -> Vec<CustomerId> {
+        let own = self
+            .arrivals()
+            .iter()
+            .filter(|arrival| arrival.from == *id)
+            .max_by_key(|arrival| (arrival.is_alias, arrival.at));
+        let parent_of =
+            |child: &&Arrival| self.joined().find(|known| known.is_alias && Some(known.merge) == child.parent);
+        let chain = std::iter::successors(own, parent_of).take(self.arrivals().len());
+        chain.skip(1).map(|parent| parent.from.clone()).collect()
+    }
+
     /// Notes that the alias of `merge` has ended, together with the links that came with it.
     pub(crate) fn note_alias_end(&mut self, merge: MergeId, now: Timestamp) {
         let descendants = Vec::from_iter(self.descendants(merge).iter().map(|(arrival, _)| arrival.merge));
@@ -347,6 +364,11 @@ impl Merges {
         });
     }
 
+    /// Returns the person from whom the id has not yet taken all of its aliases back.
+    pub fn returning_from(&self) -> Option<&CustomerId> {
+        self.0.as_ref()?.returning.as_ref().map(|(person, _)| person)
+    }
+
     pub(crate) fn given_opt_outs(&self) -> &[GivenOptOut] {
         self.0.as_ref().map_or(&[], |known| &known.given_opt_outs)
     }
@@ -389,6 +411,7 @@ impl Merges {
         known.arrivals.retain(|arrival| arrival.expiry().is_none_or(|expiry| now < expiry));
         known.former_ids.retain(|id| now < id.through.plus_ms(MERGED_MS));
         known.ended_links.retain(|link| now < link.expiry());
+        known.returning.take_if(|(_, until)| *until <= now);
         known.erased_orders.retain(|order| now < order.until);
         known.moved_orders.retain(|order| now < order.until);
         self.tidy();
@@ -400,7 +423,8 @@ impl Merges {
         let former = self.former_ids().iter().map(|id| id.through.plus_ms(MERGED_MS));
         let erased = self.erased_orders().iter().map(|order| order.until);
         let orders = erased.chain(self.moved_orders().iter().map(|order| order.until));
-        let links = self.ended_links().iter().map(EndedLink::expiry).chain(gone);
+        let returning = self.0.iter().flat_map(|known| &known.returning).map(|(_, until)| *until);
+        let links = self.ended_links().iter().map(EndedLink::expiry).chain(gone).chain(returning);
         self.arrivals().iter().filter_map(Arrival::expiry).chain(former).chain(orders).chain(links).min()
     }
 
@@ -426,7 +450,8 @@ impl Merges {
         let hashes =
             size_of_val(self.former_ids()) + size_of_val(self.erased_orders()) + size_of_val(self.moved_orders());
         let of_links = size_of_val(self.ended_links()) + size_of_val(self.given_opt_outs());
-        size_of::<Known>() + away + arrivals.sum::<usize>() + hashes + of_links
+        let returning = self.returning_from().map_or(0, |person| person.0.len());
+        size_of::<Known>() + away + returning + arrivals.sum::<usize>() + hashes + of_links
     }
 
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut Known)) {

@@ -14,6 +14,7 @@ use crate::limits::{
 use crate::profile::command::Counted;
 use crate::profile::packed::values::{PackedValue, Values};
 use crate::profile::state::codes::{CodeHold, PersonalCode};
+use crate::profile::state::given_opt_outs::GivenOptOut;
 use crate::profile::state::merges::{Arrival, LoggedId, MovedOrder};
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::suppression::ErasedOrder;
@@ -51,7 +52,7 @@ const EXPERIMENT_BYTES_MAX: usize = EXPERIMENTS_PER_PROFILE
     + INTERACTIONS_PER_PROFILE * size_of::<Opened>();
 
 const MERGE_BYTES_MAX: usize = MERGED_IDS_MAX * (size_of::<Arrival>() + size_of::<LoggedId>() + ID_BYTES)
-    + INTERACTIONS_PER_PROFILE * size_of::<Reservation>()
+    + INTERACTIONS_PER_PROFILE * (size_of::<Reservation>() + size_of::<GivenOptOut>())
     + ERASED_ORDERS_PER_PROFILE * (size_of::<ErasedOrder>() + size_of::<MovedOrder>());
 
 // The largest profile can be decoded. It is alone in its stored piece, so the margin is for its id, the framing

@@ -215,7 +215,7 @@ impl Merges {
             Step::Begin => {
                 let (from, into) = self.bounds.merges[state.begun];
                 state.begun += 1;
-                let step = MergeStep::Expect { from: id(from).customer };
+                let step = MergeStep::Expect { from: id(from).customer, through: None };
                 let expect = merge(into, MergeId(state.begun as u64), step);
                 run(&mut state.shards[into], ShardOp::Merge(Box::new(expect)));
             }
@@ -279,7 +279,10 @@ impl Merges {
             && state.arrivals(here).iter().all(|known| known.merge != of)
         {
             let from = id(self.bounds.merges[of.0 as usize - 1].0).customer;
-            run(&mut state.shards[here], ShardOp::Merge(Box::new(merge(here, of, MergeStep::Expect { from }))));
+            run(
+                &mut state.shards[here],
+                ShardOp::Merge(Box::new(merge(here, of, MergeStep::Expect { from, through: None }))),
+            );
         }
         let outcome = run(&mut state.shards[here], ShardOp::Merge(Box::new(mail.clone())));
         let refused = matches!(outcome, Outcome::Refused(_)) && outcome != Outcome::Refused(Refusal::Moving);
@@ -312,9 +315,9 @@ impl Merges {
             | MergeStep::Settle
             | MergeStep::Forget
             | MergeStep::Suppress { .. }
-            | MergeStep::Remember(_)
+            | MergeStep::Remember { .. }
             | MergeStep::NoteGiven { .. }
-            | MergeStep::ExpectBack(_)
+            | MergeStep::NoteReturn(_)
             | MergeStep::Unlink => {}
         }
     }

@@ -43,7 +43,7 @@ impl Consent {
 struct Id {
     name: String,
     link: Option<usize>,
-    /// The customer that this id was merged into, if that customer has been merged into `link` since.
+    /// The alias of `link` that this id was merged into.
     parent: Option<usize>,
     attributes: Map<String, Value>,
     consent: Consent,
@@ -61,6 +61,11 @@ struct People([Id; 6]);
 impl People {
     fn person(&self, id: usize) -> usize {
         self.0[id].link.unwrap_or(id)
+    }
+
+    /// Returns the id, and the aliases through which it leads to its person.
+    fn chain(&self, id: usize) -> Vec<usize> {
+        std::iter::successors(Some(id), |id| self.0[*id].parent).collect()
     }
 
     fn is_device(&self, id: usize) -> bool {
@@ -81,6 +86,13 @@ impl People {
         }
         if !self.is_device(from) && (self.is_device(into) || self.0[from].link.is_some()) {
             return 409;
+        }
+
+        let parents = if into == target { Vec::new() } else { self.chain(into) };
+        for &parent in &parents {
+            self.pass_consent(from, parent);
+            let orders = Vec::from_iter(self.0[from].orders.keys().copied());
+            self.0[parent].moved_orders.extend(orders);
         }
 
         if self.has_order_erased_twice(from, target) {
@@ -109,7 +121,7 @@ impl People {
         self.0[from].moved_orders.extend(of_erased_user.keys());
 
         self.0[from].link = Some(target);
-        self.0[from].parent = None;
+        self.0[from].parent = parents.first().copied();
         let parent = (!self.is_device(from)).then_some(from);
         for id in self.0.iter_mut().filter(|id| id.link == Some(from)) {
             id.link = Some(target);
@@ -152,7 +164,7 @@ impl People {
 
         let person = self.person(id);
         self.0[person].consent.opt_in();
-        self.0[id].consent.opt_in();
+        self.chain(id).into_iter().for_each(|id| self.0[id].consent.opt_in());
         204
     }
 
@@ -206,7 +218,7 @@ impl People {
             }
             2 | 3 => {
                 self.0[person].consent.opt_out(number);
-                self.0[id].consent.opt_out(number);
+                self.chain(id).into_iter().for_each(|id| self.0[id].consent.opt_out(number));
                 match is_bulk {
                     true => ("POST", "import/opt-outs".to_owned(), json!({"customerId": name}), 200),
                     false => ("PUT", format!("{path}/preferences"), json!({"optOuts": [{"scope": "all"}]}), 200),
@@ -220,11 +232,15 @@ impl People {
             }
             7..=9 => {
                 let number = other % 2;
-                let has_moved = [id, person].iter().any(|known| self.0[*known].moved_orders.contains(&number));
+                let chain = self.chain(id);
+                let has_moved =
+                    chain.iter().chain([&person]).any(|known| self.0[*known].moved_orders.contains(&number));
                 let Id { orders, erased_orders, .. } = &mut self.0[person];
                 let is_new = !has_moved && !erased_orders.contains_key(&number) && !orders.contains_key(&number);
                 orders.extend(is_new.then_some((number, None)));
-                self.0[id].moved_orders.extend((id != person).then_some(number));
+                for linked in chain.into_iter().filter(|linked| *linked != person) {
+                    self.0[linked].moved_orders.insert(number);
+                }
 
                 eprintln!("order {number} of {name}");
                 let answer = try_order(shop, &name, &number.to_string(), 10).await;

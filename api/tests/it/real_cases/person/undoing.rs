@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 
-use super::{merge, opt_out, status};
+use super::{is_refused_as_moved, merge, opt_out, order, status, try_order};
 use crate::real_cases::{Shop, names};
 
 const DEVICE: &str = "visitor:web:v";
@@ -19,6 +20,12 @@ async fn link(shop: &Shop, from: &str, into: &str) {
 
 async fn is_out(shop: &Shop, id: &str) -> bool {
     names(&shop.simulate(id).await).is_empty()
+}
+
+/// Reports the order `1`, and returns true unless it is a repeat or has moved.
+async fn counts_order(shop: &Shop, id: &str) -> bool {
+    let answer = try_order(shop, id, "1", 100).await;
+    answer["repeat"] != true && !is_refused_as_moved(&answer)
 }
 
 async fn person_of(shop: &Shop, id: &str) -> String {
@@ -164,4 +171,77 @@ async fn an_id_whose_own_alias_has_ended_is_not_taken_back() {
     delete(&shop, "lead/alias").await;
     delete(&shop, "ann/alias").await;
     assert_eq!([person_of(&shop, "buyer").await, person_of(&shop, "lead").await], ["lead", "lead"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_takes_back_the_aliases_that_a_full_quota_has_refused() {
+    let shop = Shop::open().await;
+    let set_quota = async |bytes: u64| {
+        let body = json!({"profileBytes": bytes}).to_string();
+        let reply = shop.node.call_as(Role::Operator, "PUT", "/cluster/tenants/default/quotas?wait=all", &body).await;
+        assert!(reply.status.is_success());
+    };
+    for (from, into) in [("lead", "ann"), ("ann", "ben")] {
+        link(&shop, from, into).await;
+    }
+
+    set_quota(1).await;
+    assert_eq!(status(&shop, "DELETE", "profiles/ann/alias", Value::Null).await, 409);
+    assert_eq!(person_of(&shop, "lead").await, "lead");
+
+    // A sign-in makes Ann's id forget its link.
+    set_quota(1 << 30).await;
+    link(&shop, DEVICE, "ann").await;
+    delete(&shop, "ann/alias").await;
+    assert_eq!(person_of(&shop, "lead").await, "ann");
+}
+
+/// Returns a shop in which Ann was wrongly merged into Ben, and `id` into Ann before or after that.
+async fn after_wrong_merge(id: &str, is_before: bool) -> Shop {
+    let shop = Shop::open().await;
+    let mut merges = [("ann", "ben"), (id, "ann")];
+    if is_before {
+        merges.reverse();
+    }
+    for (from, into) in merges {
+        link(&shop, from, into).await;
+    }
+    shop
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_under_her_other_ids_during_a_wrong_merge_still_hold_for_a_customer() {
+    for (id, is_before) in [(DEVICE, true), (DEVICE, false), ("lead", true), ("lead", false)] {
+        let shop = after_wrong_merge(id, is_before).await;
+        opt_out(&shop, id).await;
+        order(&shop, id, "1", 100).await;
+        delete(&shop, "ann/alias").await;
+
+        assert_ne!(person_of(&shop, id).await, "ben");
+        assert!(is_out(&shop, "ann").await, "{id}");
+        assert!(!counts_order(&shop, "ann").await, "{id}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_in_during_a_wrong_merge_holds_under_either_of_her_ids() {
+    for (opts_out, opts_in) in [("lead", "ann"), ("ann", "lead"), ("lead", "lead")] {
+        let shop = after_wrong_merge("lead", true).await;
+        opt_out(&shop, opts_out).await;
+        delete(&shop, &format!("{opts_in}/opt-outs")).await;
+        delete(&shop, "ann/alias").await;
+        assert!(!is_out(&shop, "ann").await, "{opts_out}, {opts_in}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sign_in_during_a_wrong_merge_gives_a_customer_the_opt_outs_and_orders_of_the_device() {
+    let shop = after_wrong_merge("lead", true).await;
+    opt_out(&shop, DEVICE).await;
+    order(&shop, DEVICE, "1", 100).await;
+    link(&shop, DEVICE, "ann").await;
+    delete(&shop, "ann/alias").await;
+
+    assert!(is_out(&shop, "ann").await);
+    assert!(!counts_order(&shop, "ann").await);
 }

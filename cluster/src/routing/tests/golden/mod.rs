@@ -206,6 +206,7 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::Held(vec![ACCOUNT], Slots::all())),
         lookup(Lookup::Transfer { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
+        lookup(Lookup::Parents { customer: customer("c"), of: customer("d") }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
         lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token(SiteRowKey(2)) }),

@@ -477,7 +477,7 @@ fn a_merged_id_refuses_a_new_order_rather_than_forget_an_old_one() {
     let mut remember = |hashes: std::ops::Range<usize>| {
         let orders = hashes.map(|hash| (hash as u64, START.plus_ms(DAY_MS))).collect();
         let left = LeftBehind { orders, ..LeftBehind::default() };
-        run(&mut state, START, step("kiosk", MERGE, MergeStep::Remember(left)))
+        run(&mut state, START, step("kiosk", MERGE, MergeStep::Remember { into: CustomerId::new("ann"), left }))
     };
 
     assert_eq!(remember(0..ORDERS_PER_PROFILE), Outcome::Done);
