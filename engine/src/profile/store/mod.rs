@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod attributes;
+mod chunks;
 pub(super) mod entry;
 pub(super) mod escrow;
 mod experiments;

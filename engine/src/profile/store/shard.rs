@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
-use hashbrown::HashTable;
 use immutable_chunkmap::set::Set;
 
 use crate::budget::escrow::{EscrowAccount, EscrowReport};
@@ -20,6 +19,7 @@ use crate::profile::slots::{Share, Slot, SlotKey, Slots};
 
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{Due, ProfileId, StateReader};
+use crate::profile::store::chunks::{Chunk, Chunks, locate};
 use crate::profile::store::entry::{Entry, OpenQueues, StoredEntry, Visit};
 use crate::profile::store::escrow::Escrow;
 use crate::profile::store::key_table::{KeyKind, KeyTable};
@@ -45,8 +45,7 @@ pub struct ShardState {
     pub(crate) share: Share,
     pub(crate) parcels: Parcels,
     pub(crate) log: LogState,
-    /// The profiles, by slot. Clones share chunks and profiles. A write copies only the table of the chunk that it changes.
-    chunks: BTreeMap<Slot, Arc<Chunk>>,
+    chunks: Chunks,
     /// The earliest expiry time in each chunk that has one.
     chunks_due: BTreeSet<(Timestamp, Slot)>,
     /// The earliest time at which an entry expires in any tenant's tables of idempotency keys and erasures.
@@ -73,15 +72,6 @@ pub(crate) struct Tenant {
     pub(crate) report: ReportTable,
 }
 
-/// The profiles of one slot.
-#[derive(Clone, Debug, Default)]
-struct Chunk {
-    /// The profiles, by hash of tenant and customer. No result may depend on the iteration order.
-    table: HashTable<StoredEntry>,
-    /// The number of profiles with data that expires, by expiry time and hash.
-    due: BTreeMap<(Timestamp, u64), u32>,
-}
-
 impl Default for ShardState {
     fn default() -> Self {
         Self::holding(SlotKey::default(), Slots::all())
@@ -104,12 +94,6 @@ fn hash_of(entry: &StoredEntry, key: &SlotKey, tenants: &[Tenant]) -> u64 {
     locate(digest_of(entry, key, tenants)).1
 }
 
-/// Returns a profile's slot, and its hash in the slot's table.
-fn locate(digest: u64) -> (Slot, u64) {
-    // The table tells entries apart by their leading bits, in which the digests of a slot are equal.
-    (Slot::of(digest), digest.wrapping_mul(0x9E37_79B9_7F4A_7C15))
-}
-
 impl ShardState {
     /// Returns an empty shard that holds all slots.
     pub fn new() -> Self {
@@ -129,7 +113,7 @@ impl ShardState {
             share: Share { key, slots, epoch: 0 },
             log: LogState::default(),
             parcels: Parcels::default(),
-            chunks: BTreeMap::new(),
+            chunks: Chunks::default(),
             chunks_due: BTreeSet::new(),
             keys_due: None,
             profiles: 0,
@@ -149,7 +133,7 @@ impl ShardState {
             share: self.share.clone(),
             log: LogState::default(),
             parcels: Parcels::default(),
-            chunks: BTreeMap::new(),
+            chunks: Chunks::default(),
             chunks_due: BTreeSet::new(),
             merging: BTreeSet::new(),
             opened: OpenQueues::default(),
@@ -157,7 +141,7 @@ impl ShardState {
         };
         if let Some(entry) = self.find(id) {
             let (slot, hash) = locate(self.share.key.digest(&id.tenant, &id.customer.0));
-            Arc::make_mut(copy.chunks.entry(slot).or_default()).table.insert_unique(hash, entry.clone(), |_| hash);
+            copy.chunks.change(slot).table.insert_unique(hash, entry.clone(), |_| hash);
         }
         copy
     }
@@ -165,7 +149,7 @@ impl ShardState {
     /// Narrows a copy of the state to `slots`, for a scan. Without `with_departed`, it also drops the experiment results
     /// of departed visitors, which belong to no slot. Commands must not be applied to the result.
     pub fn narrow(&mut self, slots: &Slots, with_departed: bool) {
-        self.chunks.retain(|slot, _| slots.contains(*slot));
+        self.chunks.retain(|slot| slots.contains(slot));
         self.share.slots = self.share.slots.intersection(slots);
         if !with_departed {
             self.tenants.iter_mut().for_each(|tenant| tenant.departed = Departed::default());
@@ -182,10 +166,10 @@ impl ShardState {
             for (tenant, digest, customer) in ids.collect::<Vec<_>>() {
                 self.put_entry(tenant, digest, &customer, Profile::default());
             }
-            self.chunks.remove(&slot);
             let tables = self.tenants.iter_mut().flat_map(|tenant| &mut tenant.keys);
             tables.filter(|table| table.len() > 0).for_each(|table| Arc::make_mut(table).remove_slot(slot));
         }
+        self.chunks.retain(|slot| !slots.contains(slot));
         self.share.slots = self.share.slots.without(slots);
         self.find_keys_due();
     }
@@ -209,14 +193,14 @@ impl ShardState {
         let is_sought = |entry: &StoredEntry| {
             entry.tenant() == tenant && digest_of(entry, &self.share.key, &self.tenants) == digest
         };
-        self.chunks.get(&slot)?.table.find(hash, is_sought).map(StoredEntry::entry)
+        self.chunks.get(slot)?.table.find(hash, is_sought).map(StoredEntry::entry)
     }
 
     fn find(&self, id: &ProfileId) -> Option<&StoredEntry> {
         let tenant = *self.numbers.get(&id.tenant)?;
         let digest = self.share.key.digest(&id.tenant, &id.customer.0);
         let (slot, hash) = locate(digest);
-        self.chunks.get(&slot)?.table.find(hash, |entry| entry.is(tenant, digest, &id.customer.0))
+        self.chunks.get(slot)?.table.find(hash, |entry| entry.is(tenant, digest, &id.customer.0))
     }
 
     /// Unpacks a customer's profile before a call reads it several times. This changes no result.
@@ -226,14 +210,10 @@ impl ShardState {
         let (slot, hash) = locate(digest);
 
         let is_sought = |entry: &StoredEntry| entry.is(number, digest, &customer.0);
-        let Some(chunk) = self
-            .chunks
-            .get_mut(&slot)
-            .filter(|chunk| chunk.table.find(hash, is_sought).is_some_and(StoredEntry::is_packed))
-        else {
-            return;
-        };
-        if let Some(entry) = Arc::make_mut(chunk).table.find_mut(hash, is_sought) {
+        let found = self.chunks.get(slot).and_then(|chunk| chunk.table.find(hash, is_sought));
+        if found.is_some_and(StoredEntry::is_packed)
+            && let Some(entry) = self.chunks.change(slot).table.find_mut(hash, is_sought)
+        {
             let visit = entry.open(digest);
             self.enqueue(digest, visit);
         }
@@ -243,8 +223,8 @@ impl ShardState {
     fn enqueue(&mut self, digest: u64, visit: Visit) {
         let Some(oldest) = self.opened.push(digest, visit, self.share.slots.len()) else { return };
         let (slot, hash) = locate(oldest);
-        if let Some(chunk) = self.chunks.get_mut(&slot)
-            && let Some(entry) = Arc::make_mut(chunk).table.find_mut(hash, |entry| entry.is_queued_as(oldest))
+        if self.chunks.get(slot).is_some()
+            && let Some(entry) = self.chunks.change(slot).table.find_mut(hash, |entry| entry.is_queued_as(oldest))
         {
             entry.close();
         }
@@ -273,19 +253,17 @@ impl ShardState {
 
     /// Returns the chunks that have a profile due at `now`.
     fn chunks_due_at(&self, now: Timestamp) -> impl Iterator<Item = &Chunk> {
-        self.chunks_due.iter().take_while(move |(due, _)| *due <= now).map(|(_, slot)| &*self.chunks[slot])
+        self.chunks_due.iter().take_while(move |(due, _)| *due <= now).filter_map(|(_, slot)| self.chunks.get(*slot))
     }
 
     /// Returns the profiles and suppressions that have data due at `now`.
     fn entries_due(&self, now: Timestamp) -> Vec<&StoredEntry> {
         let mut entries = Vec::new();
         for chunk in self.chunks_due_at(now) {
-            for ((at, hash), _) in chunk.due.range(..=(now, u64::MAX)) {
-                let alike = chunk
-                    .table
-                    .iter_hash(*hash)
-                    .filter(|entry| hash_of(entry, &self.share.key, &self.tenants) == *hash);
-                entries.extend(alike.filter(|entry| entry.profile().due() == Some(*at)));
+            for (at, hash) in chunk.due_at(now) {
+                let alike =
+                    chunk.table.iter_hash(hash).filter(|entry| hash_of(entry, &self.share.key, &self.tenants) == hash);
+                entries.extend(alike.filter(|entry| entry.profile().due() == Some(at)));
             }
         }
         entries
@@ -309,7 +287,7 @@ impl ShardState {
     /// Returns `None` if at most `most` are due at `now`. O(chunks + most · log chunks).
     pub fn due_in_part(&self, most: usize, now: Timestamp) -> Option<Timestamp> {
         let profiles = self.chunks_due_at(now).map(|chunk| {
-            let due = chunk.due.range(..=(now, u64::MAX)).map(|((at, _), _)| *at);
+            let due = chunk.due_at(now).map(|(at, _)| at);
             Box::new(due) as Box<dyn Iterator<Item = Timestamp>>
         });
         let accounts = self.escrow.due.iter().map(|(at, _)| *at).take_while(|at| *at <= now);
@@ -357,12 +335,11 @@ impl ShardState {
 
     /// Returns the suppressions of all tenants, in an order that may differ between replicas.
     pub fn suppressions(&self) -> impl Iterator<Item = Cow<'_, Profile>> {
-        let entries = self.chunks.values().flat_map(|chunk| &chunk.table);
-        entries.filter(|entry| entry.is_suppression()).map(StoredEntry::profile)
+        self.chunks.entries().filter(|entry| entry.is_suppression()).map(StoredEntry::profile)
     }
 
     fn all_entries(&self) -> impl Iterator<Item = &StoredEntry> {
-        self.chunks.values().flat_map(|chunk| &chunk.table).filter(|entry| !entry.is_suppression())
+        self.chunks.entries().filter(|entry| !entry.is_suppression())
     }
 
     /// Returns all profiles of a tenant but suppressions, in an order that may differ between replicas.
@@ -372,13 +349,13 @@ impl ShardState {
     }
 
     /// Returns the slots that may have profiles, in ascending order.
-    pub(crate) fn used_slots(&self) -> impl Iterator<Item = Slot> {
-        self.chunks.keys().copied()
+    pub(crate) fn used_slots(&self) -> impl Iterator<Item = Slot> + use<> {
+        self.chunks.slots().into_iter()
     }
 
     /// Returns the profiles of one slot, sorted by tenant number and customer id.
     pub(super) fn sorted_chunk(&self, slot: Slot) -> Vec<&StoredEntry> {
-        let entries = || self.chunks.get(&slot).into_iter().flat_map(|chunk| &chunk.table);
+        let entries = || self.chunks.get(slot).into_iter().flat_map(|chunk| &chunk.table);
         prefetch(entries().map(StoredEntry::first_byte));
 
         let mut by_id = Vec::from_iter(entries().map(|entry| (entry.id(), entry)));
@@ -466,7 +443,7 @@ impl ShardState {
         let key = &self.share.key;
         let Tenant { symbols, usage, visitors, .. } = &mut self.tenants[tenant as usize];
         let (slot, hash) = locate(digest);
-        let chunk = Arc::make_mut(self.chunks.entry(slot).or_default());
+        let chunk = self.chunks.change(slot);
         let is_sought = |entry: &StoredEntry| entry.is(tenant, digest, customer);
         let stored = chunk.table.find(hash, is_sought).map(StoredEntry::profile);
         let old = stored.as_deref();
@@ -522,23 +499,14 @@ impl ShardState {
 
     /// Updates the indexes of due times for the entry with this `hash`.
     fn move_due(&mut self, slot: Slot, hash: u64, old_due: Option<Timestamp>, due: Option<Timestamp>) {
-        let chunk = Arc::make_mut(self.chunks.entry(slot).or_default());
-        let first_due = |chunk: &Chunk| chunk.due.first_key_value().map(|((at, _), _)| (*at, slot));
-        let was_first = first_due(chunk);
-        if let Some(at) = old_due
-            && let std::collections::btree_map::Entry::Occupied(mut count) = chunk.due.entry((at, hash))
-        {
-            *count.get_mut() -= 1;
-            if *count.get() == 0 {
-                count.remove();
-            }
-        }
-        if let Some(at) = due {
-            *chunk.due.entry((at, hash)).or_default() += 1;
-        }
-        if first_due(chunk) != was_first {
-            was_first.iter().for_each(|due| _ = self.chunks_due.remove(due));
-            self.chunks_due.extend(first_due(chunk));
+        let chunk = self.chunks.change(slot);
+        let was_first = chunk.first_due();
+        chunk.move_due(hash, old_due, due);
+
+        let first = chunk.first_due();
+        if first != was_first {
+            was_first.into_iter().for_each(|at| _ = self.chunks_due.remove(&(at, slot)));
+            self.chunks_due.extend(first.map(|at| (at, slot)));
         }
     }
 
@@ -547,7 +515,7 @@ impl ShardState {
         let holds = |of: &InteractionHistory| {
             !of.reservations.is_empty() || !of.orders.is_empty() || of.merges.sealed().is_some()
         };
-        for slot in Vec::from_iter(self.used_slots()) {
+        for slot in self.used_slots() {
             let entries = self.sorted_chunk(slot).into_iter().map(StoredEntry::entry);
             let holders = entries.filter(|entry| entry.profile.interactions.as_deref().is_some_and(holds));
 
@@ -568,9 +536,7 @@ impl ShardState {
         let key = &self.share.key;
         let tenants = &self.tenants;
         if count > 0 {
-            Arc::make_mut(self.chunks.entry(slot).or_default())
-                .table
-                .reserve(count, |entry| hash_of(entry, key, tenants));
+            self.chunks.change(slot).table.reserve(count, |entry| hash_of(entry, key, tenants));
         }
     }
 
@@ -578,8 +544,8 @@ impl ShardState {
     pub(crate) fn shrink(&mut self) {
         let key = &self.share.key;
         let tenants = &self.tenants;
-        for chunk in self.chunks.values_mut() {
-            Arc::make_mut(chunk).table.shrink_to_fit(|entry| hash_of(entry, key, tenants));
+        for slot in self.chunks.slots() {
+            self.chunks.change(slot).table.shrink_to_fit(|entry| hash_of(entry, key, tenants));
         }
     }
 }
