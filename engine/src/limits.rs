@@ -143,7 +143,9 @@ pub const PIECE_BYTES: usize = 1_024 * 1_024;
 pub const PACKED_PROFILE_BYTES_MAX: usize = 4 * 1_024;
 /// The number of small profiles that a shard keeps open for customers with at most one recent decision, for each slot that it holds.
 pub const OPEN_NEWCOMERS_PER_SLOT: usize = 2;
-/// The same for customers who have several decisions in their outcome windows.
+/// The most such profiles in one shard. So few are still in the processor's cache when the shard packs them.
+pub const OPEN_NEWCOMERS_MAX: usize = 128;
+/// The same as [`OPEN_NEWCOMERS_PER_SLOT`] for customers who have several decisions in their outcome windows.
 pub const OPEN_FREQUENT_PER_SLOT: usize = 32;
 /// The memory, in bytes, of the data that one handover moves between shards. A larger slot moves alone.
 pub const PARCEL_BYTES: usize = 4 * 1_024 * 1_024;

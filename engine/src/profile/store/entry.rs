@@ -10,7 +10,7 @@ use bincode::{Decode, Encode};
 
 use crate::codec;
 use crate::keys::TenantId;
-use crate::limits::{OPEN_FREQUENT_PER_SLOT, OPEN_NEWCOMERS_PER_SLOT, PACKED_PROFILE_BYTES_MAX};
+use crate::limits::{OPEN_FREQUENT_PER_SLOT, OPEN_NEWCOMERS_MAX, OPEN_NEWCOMERS_PER_SLOT, PACKED_PROFILE_BYTES_MAX};
 use crate::profile::slots::SlotKey;
 use crate::profile::state::Profile;
 use crate::profile::state::suppression::{hashed_id, parse_hashed_id};
@@ -68,12 +68,12 @@ pub(super) struct OpenQueues {
 impl OpenQueues {
     /// Adds a hash, in a shard that holds this many `slots`. Returns the hash that has to leave, if the queue is full.
     pub(super) fn push(&mut self, digest: u64, visit: Visit, slots: u16) -> Option<u64> {
-        let (queue, per_slot) = match visit {
-            Visit::New => (&mut self.newcomers, OPEN_NEWCOMERS_PER_SLOT),
-            Visit::Frequent => (&mut self.frequent, OPEN_FREQUENT_PER_SLOT),
+        let (queue, places) = match visit {
+            Visit::New => (&mut self.newcomers, OPEN_NEWCOMERS_MAX.min(OPEN_NEWCOMERS_PER_SLOT * usize::from(slots))),
+            Visit::Frequent => (&mut self.frequent, OPEN_FREQUENT_PER_SLOT * usize::from(slots)),
         };
 
-        let is_full = queue.len() >= per_slot * usize::from(slots);
+        let is_full = queue.len() >= places;
         let oldest = if is_full { queue.pop_front() } else { None };
         queue.push_back(digest);
         oldest
