@@ -327,7 +327,17 @@ impl DecisionContext<'_> {
             Counted::Offer(offer) => self.history.of(offer).map_or(0, |seen| seen.times.into()),
             _ => *total,
         };
-        !complete || upper_bound + choices >= limit.max_count
+        let is_within_reach = |count: u64| count + choices >= limit.max_count;
+        !complete || is_within_reach(upper_bound) && is_within_reach(self.impressions_max(limit))
+    }
+
+    /// Returns an upper bound on the stored impressions in the window of `limit`. O(chunks in the window).
+    fn impressions_max(&self, limit: &Limit) -> u64 {
+        let Some(profile) = self.profile.filter(|profile| profile.exposures.has_chunks()) else {
+            return self.history.total;
+        };
+        let start = limit.window.at(self.at).start(self.at.now);
+        start.map_or(self.history.total, |start| profile.exposures.len_since_max(start) as u64)
     }
 
     /// Returns the number of impressions of `counted` in `window`, including those that strict contact policies have
@@ -430,7 +440,7 @@ pub(crate) struct Chosen {
 pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> History {
     let Some(profile) = profile else { return History { complete: true, ..History::default() } };
     let mut seen = SmallVec::<[Seen; HISTORY]>::new();
-    let mut total = 0;
+    seen.reserve_exact(profile.exposures.kinds_max());
     for Kind { last, count } in profile.exposures.kinds() {
         let times = count.get();
         seen.push(Seen {
@@ -440,8 +450,8 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
             category: last.category(),
             times,
         });
-        total += u64::from(times);
     }
+    let total = profile.exposures.len() as u64;
 
     let mut complete = true;
     if let Some(interactions) = &profile.interactions {
@@ -454,7 +464,12 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
         }
     }
 
-    seen.sort_by_key(|seen| seen.offer);
+    // In a long list, sorting the keys alone is several times as fast.
+    if seen.spilled() {
+        seen.sort_by_cached_key(|seen| seen.offer);
+    } else {
+        seen.sort_by_key(|seen| seen.offer);
+    }
     seen.dedup_by(|next, kept| {
         if next.offer == kept.offer {
             let latest = if next.last >= kept.last { *next } else { *kept };

@@ -46,11 +46,12 @@ impl Impressions {
         after: impl Fn(OfferKey) -> Timestamp,
         now: Timestamp,
     ) -> f64 {
-        let is_counted = |seen: &Exposure| seen.offer == offer && seen.at() > after(offer);
+        let own_after = after(offer);
+        let is_counted = |seen: &Exposure| seen.offer == offer && seen.at() > own_after;
         let weight = |seen: Exposure| decay(now.since_ms(seen.at()), half_life_ms);
         let of_open: f64 = self.open.iter().copied().filter(is_counted).map(weight).sum();
 
-        match self.sealed.as_deref().filter(|sealed| sealed.last_at() > after(offer)) {
+        match self.sealed.as_deref().filter(|sealed| sealed.last_at() > own_after) {
             None => of_open,
             // A merge can bring impressions from a clock that is ahead.
             Some(sealed) if now < sealed.last_at() => self.of_offer(offer).filter(is_counted).map(weight).sum(),

@@ -143,13 +143,30 @@ impl Impressions {
         sealed.chain(self.open.iter().copied().map(Kind::of))
     }
 
+    /// Returns an upper bound on the length of [`Impressions::kinds`]. O(1).
+    pub(crate) fn kinds_max(&self) -> usize {
+        self.open.len() + self.sealed.as_ref().map_or(0, |sealed| sealed.kinds.len())
+    }
+
+    /// Returns true if some impressions are sealed, so that counting them needs decoding.
+    pub(crate) fn has_chunks(&self) -> bool {
+        self.sealed.is_some()
+    }
+
+    /// Returns an upper bound on the number of impressions from the time `start` on. It decodes no chunk.
+    pub(crate) fn len_since_max(&self, start: Timestamp) -> usize {
+        let chunks = self.chunks().iter().rev().take_while(|chunk| chunk.last_at() >= start);
+        self.open.len() + chunks.map(Chunk::len).sum::<usize>()
+    }
+
     /// Counts the impressions in `window` for which `is_counted` returns true. That function must ignore their times.
     /// O(kinds) for a lifetime, and O(impressions in the window) otherwise.
     pub fn count(&self, window: Window, now: Timestamp, is_counted: impl Fn(&Exposure) -> bool) -> u64 {
         match window.start(now) {
             None => self.kinds().filter(|kind| is_counted(&kind.last)).map(|kind| u64::from(kind.count.get())).sum(),
             Some(start) => {
-                let of_open = self.open.iter().filter(|seen| is_counted(seen) && window.contains(seen.at(), now));
+                let recent = self.open.iter().rev().take_while(|seen| seen.at() >= start);
+                let of_open = recent.filter(|seen| is_counted(seen) && window.contains(seen.at(), now));
                 let of_sealed = self.sealed.as_ref().map_or(0, |sealed| {
                     let is_meant = |row: &Row| sealed.kinds[row.kind].is_some_and(|kind| is_counted(&kind.last));
                     sealed.rows_since(start).filter(|row| window.contains(row.at, now)).filter(is_meant).count()

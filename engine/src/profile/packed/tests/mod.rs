@@ -116,6 +116,7 @@ fn compare(packed: &Impressions, plain: &[Exposure], half_life_ms: f64, answered
             let expected = own.iter().filter(|seen| window.contains(seen.at(), now)).count() as u64;
             assert_eq!(packed.count(window, now, |seen| seen.offer == offer), expected);
         }
+        assert!(packed.len_since_max(middle) >= packed.since(middle).count());
 
         let half_life_ms = half_life_ms * f64::from(1 + offer.0 / 6);
         let after = |offer: OfferKey| if offer.0.is_multiple_of(2) { answered } else { Timestamp(0) };
