@@ -29,7 +29,8 @@ use crate::time::{Day, Timestamp};
 #[derive(Debug)]
 pub(crate) struct Draft<'a, L> {
     reader: &'a L,
-    pub(crate) writes: Writes,
+    /// The writes are large, and are moved several times before they are committed.
+    pub(crate) writes: Box<Writes>,
     /// The trust level of the call that the command serves.
     pub(crate) trust: Trust,
     /// The date in the tenant's time zone.
@@ -74,7 +75,8 @@ pub(crate) struct Writes {
 
 impl<'a, L: StateReader> Draft<'a, L> {
     pub(crate) fn new(reader: &'a L, now: Timestamp) -> Self {
-        let writes = Writes { now, ..Writes::default() };
+        let mut writes = Box::<Writes>::default();
+        writes.now = now;
         Draft {
             reader,
             writes,
@@ -101,7 +103,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
         Origin { source: self.trust, day: self.day }
     }
 
-    pub(crate) fn finish(self) -> Writes {
+    pub(crate) fn finish(self) -> Box<Writes> {
         self.writes
     }
 
@@ -312,7 +314,7 @@ impl Charge {
 
 impl Writes {
     /// Applies all writes to `state`, and advances its log time. Appends the records for the decision log to `records`.
-    pub(crate) fn commit(self, state: &mut ShardState, records: &mut Vec<LogRecord>) {
+    pub(crate) fn commit(self: Box<Self>, state: &mut ShardState, records: &mut Vec<LogRecord>) {
         state.advance(self.now);
         if let Some(fence) = self.fence {
             state.raise_fence(fence);

@@ -497,6 +497,18 @@ impl<'a> Names<'a> {
         Ok(segments.into())
     }
 
+    /// Like [`Names::symbol`]. It is faster if the name was first stored right after the name of `previous`, as is usual for
+    /// the columns of a table.
+    pub(crate) fn symbol_after(&mut self, previous: Option<Symbol>, name: &str) -> Result<Symbol, Refusal> {
+        let guess = previous.map_or(0, |previous| previous.0 + 1);
+        let known = self.known.and_then(|known| known.names().get(guess as usize));
+        if known.is_some_and(|known| !name.is_empty() && **known == *name) {
+            Ok(Symbol(guess))
+        } else {
+            self.symbol(name)
+        }
+    }
+
     pub(crate) fn symbol(&mut self, name: &str) -> Result<Symbol, Refusal> {
         if let Some(symbol) = self.find(name).or_else(|| self.fresh.get(name).copied()) {
             return Ok(symbol);

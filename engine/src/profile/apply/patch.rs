@@ -52,6 +52,9 @@ impl<L: StateReader> Draft<'_, L> {
         if patch.clear_attributes {
             profile.attributes = Values::default();
         }
+        // A patch is measured as a profile's attributes are.
+        let is_known_to_fit =
+            profile.attributes.is_empty() && patch.segments.add.is_empty() && !patch.attributes.is_too_large();
         if !values.is_empty() {
             profile.attributes = profile.attributes.patched(&by_symbol(values, &mut names)?, patch.clear_attributes);
         }
@@ -67,7 +70,7 @@ impl<L: StateReader> Draft<'_, L> {
         if has_grown && profile.has_too_many_values() || profile.opt_outs().len() > INTERACTIONS_PER_PROFILE {
             return Err(Refusal::ProfileTooLarge);
         }
-        if has_grown {
+        if has_grown && !is_known_to_fit {
             names.check_bytes(&profile)?;
         }
         self.writes.names = names.fresh();
@@ -83,7 +86,9 @@ fn by_symbol<'a>(
 ) -> Result<Vec<(Symbol, PackedValue<'a>)>, Refusal> {
     let mut changes = Vec::with_capacity(named.len());
     for (name, value) in named {
-        let symbol = if value == PackedValue::Null { names.find(name) } else { Some(names.symbol(name)?) };
+        let previous = changes.last().map(|(symbol, _)| *symbol);
+        let symbol =
+            if value == PackedValue::Null { names.find(name) } else { Some(names.symbol_after(previous, name)?) };
         changes.extend(symbol.map(|symbol| (symbol, value)));
     }
 

@@ -41,7 +41,7 @@ pub struct Sequence(pub u64);
 pub struct Overlay {
     last: Sequence,
     /// The writes of the pending commands, oldest first. The newest has the number `last`.
-    pending: VecDeque<Writes>,
+    pending: VecDeque<Box<Writes>>,
     /// The weight of the pending profiles that a later command has replaced, by the command that wrote them.
     replaced: BTreeMap<Sequence, usize>,
     /// The sum of `replaced`.
@@ -73,7 +73,7 @@ struct Touched<T> {
 }
 
 /// The writes and the outcome of a command, or its refusal.
-type Prepared = Result<(Writes, Outcome), Refusal>;
+type Prepared = Result<(Box<Writes>, Outcome), Refusal>;
 
 /// A command that has run, and that the overlay does not have yet.
 #[derive(Debug)]
@@ -257,7 +257,7 @@ impl Overlay {
         };
         if let Some(place) = self.profiles.get(id) {
             let profile = written(&self.pending, self.last, place).cloned().unwrap_or_default();
-            copy.pending.push_back(Writes { profiles: vec![(id.clone(), profile)], ..Writes::default() });
+            copy.pending.push_back(Box::new(Writes { profiles: vec![(id.clone(), profile)], ..Writes::default() }));
             copy.profiles.insert(id.clone(), Touched { by: self.last, value: 0 });
         }
         copy
@@ -326,12 +326,12 @@ impl Overlay {
 }
 
 /// Returns the index of the command `by` in the pending writes, which end with the command `last`.
-fn index_of(pending: &VecDeque<Writes>, last: Sequence, by: Sequence) -> usize {
+fn index_of(pending: &VecDeque<Box<Writes>>, last: Sequence, by: Sequence) -> usize {
     pending.len() - 1 - (last.0 - by.0) as usize
 }
 
 /// Returns the profile at a place in the pending writes; `None` if that write removes the profile.
-fn written<'a>(pending: &'a VecDeque<Writes>, last: Sequence, place: &Touched<usize>) -> Option<&'a Profile> {
+fn written<'a>(pending: &'a VecDeque<Box<Writes>>, last: Sequence, place: &Touched<usize>) -> Option<&'a Profile> {
     let (_, profile) = &pending[index_of(pending, last, place.by)].profiles[place.value];
     (!profile.is_empty()).then_some(profile)
 }
