@@ -19,6 +19,7 @@ use crate::client::merging::{Merging, Pair, in_batches};
 use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
 use crate::requests::Call;
 use crate::types::error::Error;
+use crate::types::limits::MOVES_MAX;
 
 impl Merging {
     /// Returns the aliases through which the source leads to the target.
@@ -40,13 +41,14 @@ impl Merging {
         for parent in self.parents(of, deadline).await? {
             let left = LeftBehind::of_merged(history, self.leader_client.local.slot_key.digest(of.tenant, &parent.0));
             let given = MergeStep::NoteGiven { person: parent.clone(), opt_outs: left.opt_outs.add.clone() };
-            let remember =
-                |left| self.step(of, &parent, MergeStep::Remember { into: of.target.clone(), left }, deadline);
 
             // A page can invent orders at will, and an order in the parent's way must not stop the merge.
             let left = if of.trust == Trust::Key { left } else { left.without_orders() };
+            let remember =
+                |left| self.step(of, &parent, MergeStep::Remember { into: of.target.clone(), left }, deadline);
             match remember(left.clone()).await {
                 Err(Error::Order(_)) => remember(left.without_orders()).await?,
+                Err(Error::Moved { .. }) => continue,
                 remembered => remembered?,
             }
             self.step(of, of.source, given, deadline).await?;
@@ -57,6 +59,7 @@ impl Merging {
 
 impl Handle {
     /// Has a merged id and its parents note the opt-outs and orders that a call under it is about to store in the profile `into`.
+    /// Returns the profile that the call must go to, which a concurrent call may have changed.
     ///
     /// # Errors
     /// [`Error::Order`] if an earlier user of one of those ids has one of the orders; and see [`Error`].
@@ -67,7 +70,7 @@ impl Handle {
         into: &CustomerId,
         mut left: LeftBehind,
         deadline: Instant,
-    ) -> Result<(), Error> {
+    ) -> Result<CustomerId, Error> {
         // A device keeps its opt-outs for its next user, and lifts none of a customer.
         if id.is_visitor() {
             left.opt_outs.clear = false;
@@ -75,18 +78,38 @@ impl Handle {
         }
 
         let of = Pair { tenant, source: id, target: into, merge: MergeId::default(), trust: Trust::Key };
-        let parents = self.inner.merging().parents(of, deadline).await?;
-        let chain = Vec::from_iter(std::iter::once(id).chain(&parents));
-        for (place, at) in chain.iter().enumerate().rev() {
-            let step = MergeStep::Remember { into: into.clone(), left: left.clone() };
-            self.take_step(tenant, at, of.merge, step, deadline).await?;
+        let into = self.remember_at(of, id, &left, deadline).await?;
 
-            if let Some(parent) = chain.get(place + 1).filter(|_| !left.opt_outs.add.is_empty()) {
-                let step = MergeStep::NoteGiven { person: (*parent).clone(), opt_outs: left.opt_outs.add.clone() };
-                self.take_step(tenant, at, of.merge, step, deadline).await?;
+        let of = Pair { target: &into, ..of };
+        let mut child = id.clone();
+        for parent in self.inner.merging().parents(of, deadline).await? {
+            self.remember_at(of, &parent, &left, deadline).await?;
+            if !left.opt_outs.add.is_empty() {
+                let given = MergeStep::NoteGiven { person: parent.clone(), opt_outs: left.opt_outs.add.clone() };
+                self.take_step(tenant, &child, of.merge, given, deadline).await?;
+            }
+            child = parent;
+        }
+        Ok(into)
+    }
+
+    /// Has the id `at` remember `left`. Returns the profile that it leads to, which a concurrent call may have changed.
+    async fn remember_at(
+        &self,
+        of: Pair<'_>,
+        at: &CustomerId,
+        left: &LeftBehind,
+        deadline: Instant,
+    ) -> Result<CustomerId, Error> {
+        let mut into = of.target.clone();
+        for _ in 0..=MOVES_MAX {
+            let step = MergeStep::Remember { into: into.clone(), left: left.clone() };
+            match self.take_step(of.tenant, at, of.merge, step, deadline).await {
+                Err(Error::Moved { into: current }) => into = current,
+                remembered => return remembered.map(|()| into),
             }
         }
-        Ok(())
+        Err(Error::Unknown)
     }
 
     /// Unlinks an id from the profile that it was merged into. The id gets an empty profile with its own opt-outs, and
@@ -132,17 +155,12 @@ impl Handle {
             returning.iter().map(|(arrival, _)| step_at(&arrival.from, arrival.merge, MergeStep::Unlink).boxed());
         in_batches(unlinks.collect()).await?;
 
-        returning.retain(|(arrival, _)| !arrival.from.is_visitor());
-        if !returning.is_empty() {
-            step_at(alias, MergeId::default(), MergeStep::NoteReturn(Some(person.clone()))).await?;
-        }
+        step_at(alias, MergeId::default(), MergeStep::NoteReturn(Some(person.clone()))).await?;
         step_at(alias, MergeId::default(), MergeStep::Unlink).await?;
         step_at(person, last.merge, MergeStep::Unlink).await?;
-        if returning.is_empty() {
-            return Ok(());
-        }
 
         // The deepest ids go first, because their parents are not linked yet.
+        returning.retain(|(arrival, _)| !arrival.from.is_visitor());
         for siblings in returning.chunk_by(|(_, one), (_, next)| one == next).rev() {
             let merges =
                 siblings.iter().map(|(arrival, parent)| self.merge_back(tenant, parent, &arrival.from, deadline));

@@ -360,9 +360,14 @@ async fn write_chunks(
         let ShardRequest::Write { ops: chunk, .. } = request else { unreachable!("the request was built above") };
         let mut postponed: BTreeMap<_, _> = postponed.into_iter().collect();
         let moved = postponed.iter().filter_map(|(at, target)| Some((*at, &chunk[*at], target.clone()?)));
-        for (at, error) in remember_all(&handle, moved.collect(), deadline).await {
-            postponed.remove(&at);
-            written.refuse(places[at].0.clone(), &error);
+        for (at, remembered) in remember_all(&handle, moved.collect(), deadline).await {
+            match remembered {
+                Ok(target) => _ = postponed.insert(at, Some(target)),
+                Err(error) => {
+                    postponed.remove(&at);
+                    written.refuse(places[at].0.clone(), &error);
+                }
+            }
         }
 
         let mut again = Vec::new();
@@ -386,19 +391,19 @@ async fn write_chunks(
 }
 
 /// Has the merged ids of operations remember their opt-outs and orders. Each comes with its place and its target.
-/// Returns the places at which that has failed.
+/// Returns the places of those that had any, each with its current target.
 async fn remember_all(
     handle: &Handle,
     ops: Vec<(usize, &ShardOp, CustomerId)>,
     deadline: Instant,
-) -> Vec<(usize, Error)> {
+) -> Vec<(usize, Result<CustomerId, Error>)> {
     let calls = ops.into_iter().filter_map(|(at, op, into)| {
         let (tenant, customer) = op.customer()?;
         let left = Some(LeftBehind::of(op)).filter(|left| left != LeftBehind::NOTHING)?;
         let call = async move { handle.remember(tenant, customer, &into, left, deadline).await };
-        Some(call.map(move |result| Ok(result.err().map(|error| (at, error)))).boxed())
+        Some(call.map(move |result| Ok((at, result))).boxed())
     });
-    in_batches(calls.collect()).await.into_iter().flatten().flatten().collect()
+    in_batches(calls.collect()).await.unwrap_or_default()
 }
 
 #[cfg(test)]

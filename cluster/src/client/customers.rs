@@ -425,11 +425,11 @@ impl Handle {
         let mut in_doubt = false;
         loop {
             match self.call(view, &customer, retry, request, deadline).await {
-                Err(Error::Moved { into }) if moves < MOVES_MAX => {
+                Err(Error::Moved { mut into }) if moves < MOVES_MAX => {
                     if customer == *named && left != LeftBehind::NOTHING {
                         let remembered =
                             Box::pin(self.remember(&view.tenant, named, &into, left.clone(), deadline)).await;
-                        remembered.map_err(|error| if in_doubt { error.in_doubt() } else { error })?;
+                        into = remembered.map_err(|error| if in_doubt { error.in_doubt() } else { error })?;
                     }
                     customer = into;
                     moves += 1;
@@ -462,11 +462,11 @@ impl Handle {
             let slot = match self.call(view, &customer, Retry::Idempotent, request, deadline).await {
                 Ok(CallResult::Answered(answer, _)) => return Ok(answer),
                 Ok(CallResult::Decided(_) | CallResult::DecidedElsewhere(_)) => return Err(Error::Unknown),
-                Err(Error::Moved { into }) if moves < MOVES_MAX => {
+                Err(Error::Moved { mut into }) if moves < MOVES_MAX => {
                     if customer == keyed.customer && left != LeftBehind::NOTHING {
                         let remembered =
                             Box::pin(self.remember(&view.tenant, &customer, &into, left.clone(), deadline)).await;
-                        remembered.map_err(|error| doubt(error, in_doubt))?;
+                        into = remembered.map_err(|error| doubt(error, in_doubt))?;
                     }
                     customer = into;
                     Some(self.local().slot(&view.tenant, &customer))

@@ -170,10 +170,14 @@ impl ShardState {
         draft.finish().commit(self, &mut Vec::new());
     }
 
-    /// Returns each id whose alias has ended early, with the time of that end. O(profiles).
+    /// Returns each id whose alias has ended early, with the time of its last such end. O(profiles).
     pub fn ended_aliases(&self) -> impl Iterator<Item = (ProfileId, Timestamp)> {
         self.unsorted().filter_map(|entry| {
-            let Leaving::Unlinked { at, .. } = entry.profile.away()?.leaving else { return None };
+            let merges = entry.profile.merges()?;
+            let at = match merges.away().map(|away| &away.leaving) {
+                Some(Leaving::Unlinked { at, .. }) => *at,
+                Some(Leaving::Sealed(_) | Leaving::Gone(..)) | None => merges.ended_links().last()?.span.until,
+            };
             Some((self.id_of(entry.tenant, &entry.customer), at))
         })
     }

@@ -346,6 +346,10 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let named = merges.joined().find(|arrival| arrival.is_alias && Some(&arrival.from) == through);
         let parent = named.map(|alias| alias.merge);
+        if through.is_none_or(|alias| alias != from && !merges.parents_of(alias).contains(from)) {
+            merges.set_parent(from, parent);
+        }
+
         let from = from.clone();
         let at = self.now();
         let trust = self.trust;
@@ -536,7 +540,10 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let merges = &mut profile.interactions.get_or_insert_default().merges;
-        merges.pass_given(self.digest_of_person(&id.tenant, from), person);
+        // A customer's id counts as one of the target's for as long as it is an alias.
+        if from.is_visitor() {
+            merges.pass_given(self.digest_of_person(&id.tenant, from), person);
+        }
         merges.change(|known| {
             if let Some(away) = &mut known.away {
                 away.into = into.clone();

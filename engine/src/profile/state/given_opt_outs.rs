@@ -88,7 +88,7 @@ impl Merges {
         });
     }
 
-    /// Notes that what the customer `from` has received has gone on to `into`.
+    /// Notes that what the visitor `from` has received has gone on to `into`.
     pub(crate) fn pass_given(&mut self, from: u64, into: u64) {
         let given = self.given_opt_outs().iter().filter(|given| given.person == from);
         let opt_outs = Vec::from_iter(given.map(|given| given.opt_out));

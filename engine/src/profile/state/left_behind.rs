@@ -80,7 +80,8 @@ impl<L: StateReader> Draft<'_, L> {
     /// Notes what a call under a linked id is about to store in the profile `into`.
     ///
     /// # Errors
-    /// An earlier user of the id has one of the orders, or the id would have too many orders or opt-outs.
+    /// The id leads to another profile by now, an earlier user of the id has one of the orders, or the id would have too
+    /// many orders or opt-outs.
     pub(crate) fn remember(
         &self,
         id: &ProfileId,
@@ -90,6 +91,10 @@ impl<L: StateReader> Draft<'_, L> {
     ) -> Result<(), Refusal> {
         if profile.is_merging() && profile.away().is_some() {
             return Err(Refusal::Moving);
+        }
+        match profile.check_active(self.now()) {
+            Err(Refusal::Moved { into: current }) if current == *into => {}
+            state => state?,
         }
 
         let person = profile.away().map(|away| self.digest_of_person(&id.tenant, &away.into));

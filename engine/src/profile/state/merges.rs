@@ -176,10 +176,14 @@ impl Arrival {
         (self.arriving == Arriving::Settled && !self.is_alias).then_some(expiry)
     }
 
+    /// Returns false for an ended alias. A device does not report the end of its link.
+    fn may_be_linked(&self) -> bool {
+        self.is_alias || self.from.is_visitor()
+    }
+
     /// Returns this record as the target of `merge` inherits it from that merge's source, `holder`.
     pub(crate) fn inherited_in(&self, merge: MergeId, holder: &CustomerId) -> Arrival {
-        let may_be_linked = self.is_alias || self.from.is_visitor();
-        let parent = (may_be_linked && !holder.is_visitor()).then_some(merge);
+        let parent = (self.may_be_linked() && !holder.is_visitor()).then_some(merge);
         Arrival { via: Some(merge), parent: self.parent.or(parent), ..self.clone() }
     }
 }
@@ -310,6 +314,14 @@ impl Merges {
             |child: &&Arrival| self.joined().find(|known| known.is_alias && Some(known.merge) == child.parent);
         let chain = std::iter::successors(own, parent_of).take(self.arrivals().len());
         chain.skip(1).map(|parent| parent.from.clone()).collect()
+    }
+
+    /// Changes the parent of an id that may lead to this profile already, because the latest merge says whose id it is.
+    pub(crate) fn set_parent(&mut self, id: &CustomerId, parent: Option<MergeId>) {
+        let arrivals = self.0.iter_mut().flat_map(|known| &mut known.arrivals);
+        for arrival in arrivals.filter(|arrival| arrival.from == *id && arrival.may_be_linked()) {
+            arrival.parent = parent;
+        }
     }
 
     /// Notes that the alias of `merge` has ended, together with the links that came with it.

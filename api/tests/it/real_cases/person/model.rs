@@ -82,6 +82,9 @@ impl People {
             return 409;
         }
         if self.person(from) == target {
+            if from != target && !self.chain(into).contains(&from) {
+                self.0[from].parent = (into != target).then_some(into);
+            }
             return 200;
         }
         if !self.is_device(from) && (self.is_device(into) || self.0[from].link.is_some()) {

@@ -245,3 +245,20 @@ async fn a_sign_in_during_a_wrong_merge_gives_a_customer_the_opt_outs_and_orders
     assert!(is_out(&shop, "ann").await);
     assert!(!counts_order(&shop, "ann").await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_id_that_was_merged_into_the_person_again_stays_there() {
+    let shop = after_wrong_merge("lead", true).await;
+    link(&shop, "lead", "ben").await;
+    delete(&shop, "ann/alias").await;
+    assert_eq!(person_of(&shop, "lead").await, "ben");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_merge_does_not_pass_an_opt_in_on() {
+    let shop = after_opt_in().await;
+    link(&shop, "ann", "ben").await;
+    delete(&shop, "ann/alias").await;
+    link(&shop, DEVICE, "ben").await;
+    assert!(is_out(&shop, "ben").await);
+}
