@@ -7,6 +7,7 @@
 //! only decisions name a currency, and no cap is reached.
 
 mod facts;
+mod gifts;
 mod numbers;
 mod orders;
 mod person;
@@ -17,6 +18,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 pub use facts::{Action, Arm, Claim, Customer, Entry, Fact, Key, Offer, Source, Trace};
+use gifts::Gift;
 pub use numbers::{BIKE, CONTACT_LIMIT, COST_PER_ACTION, EXCHANGE_RATE, KIT, Numbers, OFFERS};
 use person::Person;
 
@@ -28,6 +30,8 @@ pub struct Ledger {
     erased: Vec<Vec<Entry>>,
     /// The messages of pages beyond their daily limits. A retry of one counts nothing either.
     uncounted: Vec<Entry>,
+    /// The opt-outs that refused merges have copied.
+    gifts: Vec<Gift>,
 }
 
 impl Ledger {
@@ -48,6 +52,7 @@ impl Ledger {
         let customers = match entry.fact {
             Fact::Erasure => return self.erase(entry),
             Fact::OptIn { offer } => return self.opt_in(entry.customer, offer),
+            Fact::OptOut { .. } => return self.opt_out(entry),
             Fact::Merge { .. } => return self.merge(entry),
             Fact::Redemption { order, offer } if !redeemers(order, offer).is_empty() => Vec::new(),
             Fact::Redemption { order, offer } => return self.redeem(entry, order, offer),

@@ -98,6 +98,7 @@ impl Ledger {
     /// Unites two persons. An order that has converted before an erasure does not count again.
     pub(super) fn merge(&mut self, merge: Entry) {
         let customer = merge.customer;
+        self.unite_opt_outs(merge);
         self.entries.push(merge);
 
         let is_repeat = |entry: &Entry| match entry.fact {
@@ -121,21 +122,6 @@ impl Ledger {
         self.has(id, Fact::Erased(Trace::Id(id)))
     }
 
-    /// Notes a call that was refused for lack of room, or because of an erased order. Such a merge still gives each person the opt-outs of the other.
-    pub fn refuse(&mut self, entry: Entry) {
-        let Fact::Merge { from } = entry.fact else { return };
-        let mut opt_outs: Vec<Entry> = self.entries_of(from).chain(self.entries_of(entry.customer)).collect();
-        opt_outs.retain(|known| matches!(known.fact, Fact::OptOut { .. }));
-
-        for customer in [from, entry.customer] {
-            for known in &opt_outs {
-                if !self.has(customer, known.fact) {
-                    self.entries.push(Entry { customer, ..*known });
-                }
-            }
-        }
-    }
-
     pub(super) fn is_opted_out(&self, customer: Customer, offer: Offer) -> bool {
         [None, Some(offer)].into_iter().any(|offer| self.has(customer, Fact::OptOut { offer }))
     }
@@ -152,6 +138,10 @@ impl Ledger {
         let mut ids = self.ids();
         ids.retain(|id| self.resolve(id) == self.resolve(erasure.customer));
         ids.insert(erasure.customer);
+
+        // The aliases get the person's opt-outs as new ones.
+        let person = self.resolve(erasure.customer);
+        self.gifts.retain(|gift| gift.giver == person || !ids.contains(gift.giver));
 
         let mut kept: Vec<Fact> = own.iter().map(|entry| entry.fact).collect();
         kept.retain(|fact| matches!(fact, Fact::OptOut { .. } | Fact::Erased(_)));
