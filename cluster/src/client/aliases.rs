@@ -11,7 +11,7 @@ use proffer_engine::profile::apply::merging::Unmergeable;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{LeftBehind, MergeStep};
 use proffer_engine::profile::state::InteractionHistory;
-use proffer_engine::profile::state::merges::{MergeId, Merges};
+use proffer_engine::profile::state::merges::{Arrival, MergeId, Merges};
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
@@ -125,7 +125,7 @@ impl Handle {
 
         // An ended alias still names its target, so a retry finds the person.
         let (target, own) = self.links(tenant, alias, deadline).await?;
-        let Some(target) = target.as_ref().or(own.returning_from()) else { return Ok(()) };
+        let Some(target) = target.as_ref().or(own.returning()) else { return Ok(()) };
         let person = self.find_profile(tenant, target, deadline).await?;
         let merges = person.history().map(|history| history.merges.clone()).unwrap_or_default();
 
@@ -149,36 +149,60 @@ impl Handle {
             return step_at(alias, MergeId::default(), MergeStep::NoteReturn(None)).await;
         };
 
-        // Each step names its merge, so an id that has another link by now keeps it.
-        let mut returning = merges.descendants(last.merge);
-        let unlinks =
-            returning.iter().map(|(arrival, _)| step_at(&arrival.from, arrival.merge, MergeStep::Unlink).boxed());
-        in_batches(unlinks.collect()).await?;
-
         step_at(alias, MergeId::default(), MergeStep::NoteReturn(Some(person.clone()))).await?;
         step_at(alias, MergeId::default(), MergeStep::Unlink).await?;
+        let first = merges.descendants(last.merge);
+        self.take_back(tenant, alias, &first, deadline).await?;
         step_at(person, last.merge, MergeStep::Unlink).await?;
 
-        // The deepest ids go first, because their parents are not linked yet.
-        returning.retain(|(arrival, _)| !arrival.from.is_visitor());
-        for siblings in returning.chunk_by(|(_, one), (_, next)| one == next).rev() {
-            let merges =
-                siblings.iter().map(|(arrival, parent)| self.merge_back(tenant, parent, &arrival.from, deadline));
-            in_batches(merges.collect()).await?;
-        }
+        // Until that step, further ids could come through the alias.
+        let found = self.find_profile(tenant, person, deadline).await?;
+        let mut late = found.history().map(|history| history.merges.descendants(last.merge)).unwrap_or_default();
+        late.retain(|(arrival, _)| first.iter().all(|(known, _)| known.merge != arrival.merge));
+        self.take_back(tenant, alias, &late, deadline).await?;
         step_at(alias, MergeId::default(), MergeStep::NoteReturn(None)).await
     }
 
-    /// Merges `id` into `parent`, unless it was merged into another customer after its link had ended.
+    /// Moves the customer ids among `links` to `alias`, each through its parent. Ends the other links, also after a failure.
+    async fn take_back(
+        &self,
+        tenant: &TenantId,
+        alias: &CustomerId,
+        links: &[(&Arrival, &CustomerId)],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let of_customers = Vec::from_iter(links.iter().filter(|(link, _)| !link.from.is_visitor()));
+        let mut moved = Ok(());
+        for siblings in of_customers.chunk_by(|(_, one), (_, next)| one == next) {
+            let merges =
+                siblings.iter().map(|&&(link, parent)| self.merge_back(tenant, (alias, parent), link, deadline));
+            let results = in_batches(merges.map(|merge| merge.map(Ok).boxed()).collect()).await?;
+            moved = results.into_iter().fold(moved, Result::and);
+        }
+
+        // Each step names its merge, so an id that has another link by now keeps it.
+        let unlinks =
+            links.iter().map(|(link, _)| self.take_step(tenant, &link.from, link.merge, MergeStep::Unlink, deadline));
+        in_batches(unlinks.map(FutureExt::boxed).collect()).await?;
+        moved
+    }
+
+    /// Merges the source of `link` into `parent`, which leads to `alias`. Does nothing if the source no longer has that link.
     fn merge_back<'a>(
         &'a self,
         tenant: &'a TenantId,
-        parent: &'a CustomerId,
-        id: &'a CustomerId,
+        (alias, parent): (&'a CustomerId, &'a CustomerId),
+        link: &'a Arrival,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            match self.merge_profiles(tenant, parent, id, Call::until(deadline)).await {
+            let allow = MergeStep::NoteReturn(Some(alias.clone()));
+            match self.take_step(tenant, &link.from, link.merge, allow, deadline).await {
+                Err(Error::Unmergeable(Unmergeable::GivenUp)) => return Ok(()),
+                allowed => allowed?,
+            }
+
+            match self.merge_profiles(tenant, parent, &link.from, Call::until(deadline)).await {
                 Err(Error::Unmergeable(Unmergeable::AlreadyMerged { .. })) => Ok(()),
                 merged => merged,
             }

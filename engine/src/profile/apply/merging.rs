@@ -280,10 +280,7 @@ impl<L: StateReader> Draft<'_, L> {
         let left_by = profile.away().map(|away| away.merge);
         match &merge.step {
             MergeStep::Expect { from, through } => self.expect(&mut profile, merge, from, through.as_ref())?,
-            MergeStep::NoteReturn(person) => {
-                let returning = person.clone().map(|person| (person, self.now().plus_ms(ALIAS_END_RETRY_MS)));
-                profile.interactions.get_or_insert_default().merges.change(|known| known.returning = returning)
-            }
+            MergeStep::NoteReturn(other) => self.note_return(&mut profile, merge.merge, other.as_ref())?,
             MergeStep::NoteGiven { person, opt_outs } => self.note_given(&id, &mut profile, person, opt_outs),
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
             MergeStep::Receive(transfer) => self.receive(&mut profile, merge, transfer)?,
@@ -346,6 +343,10 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let named = merges.joined().find(|arrival| arrival.is_alias && Some(&arrival.from) == through);
         let parent = named.map(|alias| alias.merge);
+        // The alias has just ended, so the caller must resolve it again.
+        if let Some(alias) = through.filter(|_| parent.is_none()) {
+            return Err(Refusal::Moved { into: alias.clone() });
+        }
         if through.is_none_or(|alias| alias != from && !merges.parents_of(alias).contains(from)) {
             merges.set_parent(from, parent);
         }
@@ -376,6 +377,10 @@ impl<L: StateReader> Draft<'_, L> {
         }
         if is_sealed(profile, merge.merge) {
             return Ok(());
+        }
+        // A returning alias changes its link in one step, so that no call finds it without a person.
+        if profile.merges().and_then(Merges::returning) == Some(into) {
+            unlink(profile, self.now());
         }
         profile.check_active(self.now())?;
         let interactions = profile.interactions.get_or_insert_default();
@@ -411,6 +416,10 @@ impl<L: StateReader> Draft<'_, L> {
         };
         if arrival.arriving != Arriving::Expected {
             return Ok(());
+        }
+        let has_ended = |parent| !arrivals.iter().any(|known| known.merge == parent && known.is_alias);
+        if arrival.parent.is_some_and(has_ended) {
+            return Err(Refusal::Unmergeable(Unmergeable::GivenUp));
         }
         let from = arrival.from.clone();
         self.trust = arrival.trust;
@@ -553,6 +562,24 @@ impl<L: StateReader> Draft<'_, L> {
                 order.person = person;
             }
         });
+    }
+
+    fn note_return(&self, profile: &mut Profile, link: MergeId, other: Option<&CustomerId>) -> Result<(), Refusal> {
+        let is_noted = profile.merges().and_then(Merges::returning) == other;
+        if link != MergeId::default() && !is_noted {
+            match profile.away().filter(|away| away.merge == link).map(|away| &away.leaving) {
+                Some(Leaving::Gone(..)) => {}
+                Some(Leaving::Sealed(_)) => return Err(Refusal::Moving),
+                Some(Leaving::Unlinked { .. }) | None => return Err(Refusal::Unmergeable(Unmergeable::GivenUp)),
+            }
+        }
+
+        // An erased id must stay erased.
+        if !profile.is_suppression() {
+            let returning = other.map(|other| (other.clone(), self.now().plus_ms(ALIAS_END_RETRY_MS)));
+            profile.interactions.get_or_insert_default().merges.change(|known| known.returning = returning);
+        }
+        Ok(())
     }
 
     fn note_given(&self, id: &ProfileId, profile: &mut Profile, person: &CustomerId, opt_outs: &[OptOut]) {

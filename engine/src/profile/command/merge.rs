@@ -96,7 +96,10 @@ pub enum MergeStep {
         /// The opt-outs that it has received.
         opt_outs: Vec<OptOut>,
     },
-    /// At an id whose alias ends: note the person from whom it takes its own aliases back, or `None` once it has them.
+    /// At an id whose alias ends: note its person, which a retry needs once a merge has replaced the link, or `None` at the end.
+    ///
+    /// At each of that id's own aliases: allow a merge into that id in place of the link that the step names.
+    /// It is refused if that link has ended.
     NoteReturn(Option<CustomerId>),
 }
 

@@ -17,7 +17,7 @@ use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::facts::Order;
 use crate::profile::slots::SlotKey;
 use crate::profile::state::merges::{Away, Merges, MovedOrder};
-use crate::profile::state::suppression::Heirs;
+use crate::profile::state::suppression::{ErasedOrder, Heirs};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::time::Timestamp;
@@ -144,7 +144,7 @@ impl InteractionHistory {
     /// Returns the hash and the expiry of each order that a merge takes from this history, including the erased ones.
     pub(crate) fn moving_orders(&self) -> impl Iterator<Item = (u64, Timestamp)> {
         let stored = self.orders.iter().filter(|order| !order.id.is_empty());
-        let erased = self.merges.erased_orders().iter().filter(|order| order.heirs != Heirs::Nobody);
+        let erased = self.merges.inheritable_orders();
         let of_stored = stored.map(|order| (Order::hash_of(&order.id, None), order.until));
         of_stored.chain(erased.map(|order| (order.id_hash, order.until)))
     }
@@ -174,7 +174,7 @@ impl InteractionHistory {
     /// Returns the merge records that go to a merge's target: the erased orders, the given opt-outs, and the moved
     /// orders of which this history has only another customer's copy.
     pub(crate) fn merges_for_target(&self) -> Merges {
-        let erased = self.merges.erased_orders().iter().filter(|order| order.heirs != Heirs::Nobody);
+        let erased = self.merges.inheritable_orders();
         let copied = self.moving_orders().filter_map(|(hash, _)| self.merges.moved_by_hash(hash));
 
         let mut merges = Merges::default();
@@ -200,6 +200,11 @@ impl InteractionHistory {
 }
 
 impl Merges {
+    /// Returns the erased orders that a merge passes on to its target.
+    fn inheritable_orders(&self) -> impl Iterator<Item = &ErasedOrder> {
+        self.erased_orders().iter().filter(|order| order.heirs != Heirs::Nobody)
+    }
+
     /// Returns true if all `hashes` are known, or if the moved orders stay within `limit` with them.
     fn has_room_for_orders(&self, hashes: impl Iterator<Item = u64>, limit: usize) -> bool {
         let new: BTreeSet<u64> = hashes.filter(|hash| self.moved_by_hash(*hash).is_none()).collect();

@@ -44,8 +44,7 @@ pub(crate) struct Known {
     pub(crate) moved_orders: Vec<MovedOrder>,
     /// The customers who have received the id's own opt-outs, oldest first.
     pub(crate) given_opt_outs: Vec<GivenOptOut>,
-    /// The person from whom the id is taking its aliases back, and the expiry of this note. The first alias that returns
-    /// replaces `away`, so a retry needs the note to find the others.
+    /// The other id of an unfinished [return](crate::profile::command::MergeStep::NoteReturn), and the expiry of this note.
     pub(crate) returning: Option<(CustomerId, Timestamp)>,
 }
 
@@ -376,8 +375,8 @@ impl Merges {
         });
     }
 
-    /// Returns the person from whom the id has not yet taken all of its aliases back.
-    pub fn returning_from(&self) -> Option<&CustomerId> {
+    /// Returns the person from whom the id takes its aliases back, or the id that takes this one back.
+    pub fn returning(&self) -> Option<&CustomerId> {
         self.0.as_ref()?.returning.as_ref().map(|(person, _)| person)
     }
 
@@ -462,7 +461,7 @@ impl Merges {
         let hashes =
             size_of_val(self.former_ids()) + size_of_val(self.erased_orders()) + size_of_val(self.moved_orders());
         let of_links = size_of_val(self.ended_links()) + size_of_val(self.given_opt_outs());
-        let returning = self.returning_from().map_or(0, |person| person.0.len());
+        let returning = self.returning().map_or(0, |person| person.0.len());
         size_of::<Known>() + away + returning + arrivals.sum::<usize>() + hashes + of_links
     }
 

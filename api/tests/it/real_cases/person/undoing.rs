@@ -262,3 +262,28 @@ async fn a_wrong_merge_does_not_pass_an_opt_in_on() {
     link(&shop, DEVICE, "ben").await;
     assert!(is_out(&shop, "ben").await);
 }
+
+/// Ends Ann's alias, and makes `call` after the node's tasks have had this many turns.
+async fn during_repair(shop: &Shop, turns: usize, call: impl Future<Output = ()>) {
+    let delayed = async {
+        for _ in 0..turns {
+            tokio::task::yield_now().await;
+        }
+        call.await;
+    };
+    tokio::join!(delete(shop, "ann/alias"), delayed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_races_with_the_end_of_an_alias_reaches_the_right_person() {
+    for turns in (0..240).step_by(6) {
+        let shop = after_wrong_merge("lead", true).await;
+        opt_out(&shop, "lead").await;
+        during_repair(&shop, turns, delete(&shop, "lead/opt-outs")).await;
+        assert!(!is_out(&shop, "ann").await, "the opt-in after {turns} turns is lost");
+
+        let shop = after_wrong_merge("lead", true).await;
+        during_repair(&shop, turns, async { _ = merge(&shop, "card", "lead").await }).await;
+        assert_ne!(person_of(&shop, "card").await, "ben", "after {turns} turns");
+    }
+}
