@@ -97,23 +97,21 @@ impl<L: StateReader> Draft<'_, L> {
             state => state?,
         }
 
-        let person = profile.away().map(|away| self.digest_of_person(&id.tenant, &away.into));
+        let person = self.digest_of_person(&id.tenant, into);
         let history = profile.interactions.get_or_insert_default();
         history.lift(&left.opt_outs);
         left.opt_outs.add.iter().for_each(|opt_out| history.bar(*opt_out));
-        history.merges.note_given(&left.opt_outs.add, self.digest_of_person(&id.tenant, into));
+        history.merges.note_given(&left.opt_outs.add, person);
 
-        if let Some(person) = person {
-            let merges = &mut history.merges;
-            let is_of_another = |hash| merges.moved_by_hash(hash).is_some_and(|known| known.person != person);
-            if left.orders.iter().any(|(hash, _)| is_of_another(*hash)) {
-                return Err(OrderError::Moved.into());
-            }
-            if !merges.has_room_for_orders(left.orders.iter().map(|(hash, _)| *hash), ORDERS_PER_PROFILE) {
-                return Err(OrderError::TooManyMoved.into());
-            }
-            merges.add_moved_orders(left.orders.iter().map(|&order| MovedOrder::new(order, person)));
+        let merges = &mut history.merges;
+        let is_of_another = |hash| merges.moved_by_hash(hash).is_some_and(|known| known.person != person);
+        if left.orders.iter().any(|(hash, _)| is_of_another(*hash)) {
+            return Err(OrderError::Moved.into());
         }
+        if !merges.has_room_for_orders(left.orders.iter().map(|(hash, _)| *hash), ORDERS_PER_PROFILE) {
+            return Err(OrderError::TooManyMoved.into());
+        }
+        merges.add_moved_orders(left.orders.iter().map(|&order| MovedOrder::new(order, person)));
 
         if profile.own_opt_outs().len() > INTERACTIONS_PER_PROFILE {
             return Err(Refusal::ProfileTooLarge);

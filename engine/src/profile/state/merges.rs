@@ -302,15 +302,15 @@ impl Merges {
         found
     }
 
-    /// Returns the aliases through which `id` leads to this profile, nearest first. O(arrivals · parents).
+    /// Returns the aliases through which `id` leads to this profile, nearest first. They may have just ended.
+    /// O(arrivals · parents).
     pub fn parents_of(&self, id: &CustomerId) -> Vec<CustomerId> {
         let own = self
             .arrivals()
             .iter()
             .filter(|arrival| arrival.from == *id)
             .max_by_key(|arrival| (arrival.is_alias, arrival.at));
-        let parent_of =
-            |child: &&Arrival| self.joined().find(|known| known.is_alias && Some(known.merge) == child.parent);
+        let parent_of = |child: &&Arrival| self.joined().find(|known| Some(known.merge) == child.parent);
         let chain = std::iter::successors(own, parent_of).take(self.arrivals().len());
         chain.skip(1).map(|parent| parent.from.clone()).collect()
     }

@@ -22,7 +22,7 @@ async fn is_out(shop: &Shop, id: &str) -> bool {
     names(&shop.simulate(id).await).is_empty()
 }
 
-/// Reports the order `1`, and returns true unless it is a repeat or has moved.
+/// Reports the order `1`, and rewrites true unless it is a repeat or has moved.
 async fn counts_order(shop: &Shop, id: &str) -> bool {
     let answer = try_order(shop, id, "1", 100).await;
     answer["repeat"] != true && !is_refused_as_moved(&answer)
@@ -33,7 +33,7 @@ async fn person_of(shop: &Shop, id: &str) -> String {
     profile["customerId"].as_str().unwrap_or(id).to_owned()
 }
 
-/// Returns a shop in which Ann has lifted an opt-out that she got from her device.
+/// Rewrites a shop in which Ann has lifted an opt-out that she got from her device.
 async fn after_opt_in() -> Shop {
     let shop = Shop::open().await;
     opt_out(&shop, DEVICE).await;
@@ -196,7 +196,7 @@ async fn a_retry_takes_back_the_aliases_that_a_full_quota_has_refused() {
     assert_eq!(person_of(&shop, "lead").await, "ann");
 }
 
-/// Returns a shop in which Ann was wrongly merged into Ben, and `id` into Ann before or after that.
+/// Rewrites a shop in which Ann was wrongly merged into Ben, and `id` into Ann before or after that.
 async fn after_wrong_merge(id: &str, is_before: bool) -> Shop {
     let shop = Shop::open().await;
     let mut merges = [("ann", "ben"), (id, "ann")];
@@ -263,11 +263,11 @@ async fn a_wrong_merge_does_not_pass_an_opt_in_on() {
     assert!(is_out(&shop, "ben").await);
 }
 
-/// Ends Ann's alias, and makes `call` after the node's tasks have had this many turns.
-async fn during_repair(shop: &Shop, turns: usize, call: impl Future<Output = ()>) {
+/// Ends Ann's alias, and makes `call` meanwhile, after this many other writes.
+async fn during_repair(shop: &Shop, writes: usize, call: impl Future<Output = ()>) {
     let delayed = async {
-        for _ in 0..turns {
-            tokio::task::yield_now().await;
+        for _ in 0..writes {
+            opt_out(shop, "cy").await;
         }
         call.await;
     };
@@ -276,14 +276,18 @@ async fn during_repair(shop: &Shop, turns: usize, call: impl Future<Output = ()>
 
 #[tokio::test(start_paused = true)]
 async fn a_call_that_races_with_the_end_of_an_alias_reaches_the_right_person() {
-    for turns in (0..240).step_by(6) {
+    for writes in 0..14 {
         let shop = after_wrong_merge("lead", true).await;
         opt_out(&shop, "lead").await;
-        during_repair(&shop, turns, delete(&shop, "lead/opt-outs")).await;
-        assert!(!is_out(&shop, "ann").await, "the opt-in after {turns} turns is lost");
+        during_repair(&shop, writes, delete(&shop, "lead/opt-outs")).await;
+        assert!(!is_out(&shop, "ann").await, "the opt-in after {writes} writes is lost");
 
         let shop = after_wrong_merge("lead", true).await;
-        during_repair(&shop, turns, async { _ = merge(&shop, "card", "lead").await }).await;
-        assert_ne!(person_of(&shop, "card").await, "ben", "after {turns} turns");
+        during_repair(&shop, writes, async { _ = merge(&shop, "card", "lead").await }).await;
+        assert_ne!(person_of(&shop, "card").await, "ben", "after {writes} writes");
+
+        let shop = after_wrong_merge("lead", true).await;
+        during_repair(&shop, writes, async { _ = order(&shop, "lead", "1", 100).await }).await;
+        assert!(!counts_order(&shop, "ann").await, "the order after {writes} writes counts twice");
     }
 }
