@@ -333,9 +333,10 @@ impl<'a> ListedProfile<'a> {
             set_positions(&mut records, since);
 
             // A merged id's line has the time of the merge, so it spares the records that the id has got since.
-            let merged = profile.interactions.iter().flat_map(|history| history.merges.joined());
-            let merged = merged.map(|arrival| EmptyHistory {
-                merged_into: arrival.is_alias.then_some(&found.customer.0),
+            let merges = profile.interactions.iter().map(|history| &history.merges);
+            let merged = merges.flat_map(|merges| merges.joined().map(|arrival| (arrival, merges.parent_of(arrival))));
+            let merged = merged.map(|(arrival, parent)| EmptyHistory {
+                merged_into: arrival.is_alias.then_some(&parent.map_or(&found.customer, |parent| &parent.from).0),
                 ..export.empty_history(&arrival.from, iso(arrival.at), since)
             });
             let own = records.is_empty().then(|| EmptyHistory {

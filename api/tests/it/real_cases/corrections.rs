@@ -606,6 +606,20 @@ async fn an_alias_still_leads_to_its_customer_after_a_move() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_wrong_merge_can_still_be_repaired_after_a_move() {
+    let [old, new] = [Shop::open().await, Shop::open().await];
+    for (from, into) in [("card", "lead"), ("lead", "ann"), ("ann", "ben")] {
+        old.post(&format!("profiles/{into}/merge"), json!({"from": from})).await;
+    }
+    let lines = export_all_at("2026-06-01T13:00:00Z", [&old, &new]).await;
+    new.import(json!({"history": lines})).await;
+    assert_eq!(new.get("profiles/card").await["customerId"], "ben");
+
+    new.node.ok("DELETE", "/api/v1/profiles/ann/alias", "").await;
+    assert_eq!(new.get("profiles/card").await["customerId"], "ann");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_import_follows_a_chain_of_aliases_and_restores_none_that_has_ended() {
     let old = shop().await;
     let new = shop().await;

@@ -302,6 +302,12 @@ impl Merges {
         found
     }
 
+    /// Returns the record of the alias that the source of `child` was merged into. O(arrivals).
+    pub fn parent_of(&self, child: &Arrival) -> Option<&Arrival> {
+        let parent = child.parent?;
+        self.joined().find(|known| known.merge == parent)
+    }
+
     /// Returns the aliases through which `id` leads to this profile, nearest first. They may have just ended.
     /// O(arrivals · parents).
     pub fn parents_of(&self, id: &CustomerId) -> Vec<CustomerId> {
@@ -310,8 +316,7 @@ impl Merges {
             .iter()
             .filter(|arrival| arrival.from == *id)
             .max_by_key(|arrival| (arrival.is_alias, arrival.at));
-        let parent_of = |child: &&Arrival| self.joined().find(|known| Some(known.merge) == child.parent);
-        let chain = std::iter::successors(own, parent_of).take(self.arrivals().len());
+        let chain = std::iter::successors(own, |child| self.parent_of(child)).take(self.arrivals().len());
         chain.skip(1).map(|parent| parent.from.clone()).collect()
     }
 
