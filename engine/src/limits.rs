@@ -48,6 +48,18 @@ pub const ROWS_PER_PROFILE: usize = 100;
 pub const ATTRIBUTE_BYTES: usize = 64 * 1_024;
 /// Maximum number of attribute, column and segment names of a tenant in one shard, whatever the tenant's quota.
 pub const NAMES_PER_TENANT: usize = 100_000;
+/// Maximum number of texts in a tenant's dictionary in one shard. Further texts stay in their profiles.
+pub const WORDS_PER_TENANT: usize = 4_096;
+/// The lengths in bytes that a text in a dictionary may have.
+pub const WORD_BYTES: std::ops::RangeInclusive<usize> = 2..=64;
+/// Number of times that a table of profiles must have a text before the text enters the dictionary.
+pub const WORD_REPEATS_MIN: u32 = 4;
+/// Maximum number of rows in a table of profiles that a shard applies as one command.
+pub const TABLE_ROWS_MAX: usize = 512;
+/// Maximum weight of the profiles that such a command changes, in bytes. It bounds the command's time.
+pub const TABLE_PROFILE_BYTES_MAX: usize = 8 * 1_024 * 1_024;
+/// Maximum total length of a table's attribute names, in bytes. Each of its commands has all of them.
+pub const TABLE_NAME_BYTES_MAX: usize = 16 * 1_024;
 /// Number of a profile's orders from which servers add none, except by a refund or with a reservation.
 pub const ORDERS_PER_PROFILE: usize = 16_384;
 /// Maximum number of erased orders, and of moved orders, whose hashes an id keeps. It refuses orders before it has more.
@@ -143,7 +155,7 @@ pub const PIECE_BYTES: usize = 1_024 * 1_024;
 pub const PACKED_PROFILE_BYTES_MAX: usize = 4 * 1_024;
 /// The number of small profiles that a shard keeps open for customers with at most one recent decision, for each slot that it holds.
 pub const OPEN_NEWCOMERS_PER_SLOT: usize = 2;
-/// The most such profiles in one shard. So few are still in the processor's cache when the shard packs them.
+/// The most such profiles in one shard. They are open only from the start of a call until its command commits.
 pub const OPEN_NEWCOMERS_MAX: usize = 128;
 /// The same as [`OPEN_NEWCOMERS_PER_SLOT`] for customers who have several decisions in their outcome windows.
 pub const OPEN_FREQUENT_PER_SLOT: usize = 32;

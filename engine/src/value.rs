@@ -29,8 +29,8 @@ pub enum Value {
     Map(Arc<BTreeMap<Arc<str>, Value>>),
 }
 
-/// A borrowed [`Value`] that is not a list or an object. It has the binary encoding of that value.
-#[derive(Clone, Debug, PartialEq, Encode)]
+/// A borrowed [`Value`] that is not a list or an object.
+#[derive(Clone, Debug, PartialEq)]
 pub enum Scalar<'a> {
     /// See [`Value::Null`].
     Null,

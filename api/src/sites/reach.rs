@@ -7,6 +7,7 @@ use proffer_engine::decide::analysis::reach::places;
 use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
 use proffer_engine::model::Status;
 use proffer_engine::profile::ledger::offer_facts::PropositionFact;
+use proffer_engine::profile::packed::fact_list::FactList;
 use proffer_engine::profile::records::Dimensions;
 use proffer_engine::profile::state::Exposure;
 use proffer_engine::snapshot::Snapshot;
@@ -46,7 +47,7 @@ impl Reach<'_> {
     }
 
     /// Returns the channel of the offer's latest proposition that a page of the site may join.
-    pub(super) fn latest_channel(&self, propositions: &[PropositionFact]) -> Option<ChannelKey> {
+    pub(super) fn latest_channel(&self, propositions: &FactList<PropositionFact>) -> Option<ChannelKey> {
         let fits = |shown: &Exposure| {
             let is_open = |place: &Dimensions| [place.channel, ChannelKey::NONE].contains(&shown.channel);
             self.places.iter().any(|place| place.offer == shown.offer && is_open(place))

@@ -5,9 +5,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use proffer_engine::keys::CustomerId;
 use proffer_engine::limits::{ATTRIBUTE_BYTES, SEGMENTS_PER_PROFILE};
-use proffer_engine::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
+use proffer_engine::profile::command::table::TableBuilder;
 use proffer_engine::value::Scalar;
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
@@ -56,17 +55,9 @@ impl<'a> FlatProfile<'a> {
         self.attributes.iter().flatten().find(|(known, _)| *known == name).map(|(_, value)| value)
     }
 
-    /// Returns the line's customer and patch. With `replace`, the parts that the line has replace those of the profile.
-    pub fn into_patch(self, replace: bool) -> (CustomerId, ProfilePatch) {
-        let clear = replace && self.segments.is_some();
-        let patch = ProfilePatch {
-            clear_attributes: replace && self.attributes.is_some(),
-            attributes: PackedValues::of_scalars(&self.attributes.unwrap_or_default()),
-            segments: SetPatch { clear, remove: Vec::new(), add: self.segments.unwrap_or_default() },
-            creates: true,
-            ..ProfilePatch::default()
-        };
-        (CustomerId::new(self.customer_id), patch)
+    /// Adds the line to a table. Returns false if the table has no room for its names.
+    pub fn add_to(&self, table: &mut TableBuilder) -> bool {
+        table.add(self.customer_id, self.attributes.as_deref(), self.segments.as_deref())
     }
 }
 

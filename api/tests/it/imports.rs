@@ -282,3 +282,36 @@ async fn imported_profiles_and_reference_rows_are_listed() {
         assert_eq!(node.call("GET", &format!("/api/v1/{path}"), "").await.status, 400, "{path}");
     }
 }
+
+/// A shard writes plain lines as a table. Any of these lines makes it write them one by one, with the same result.
+#[tokio::test(start_paused = true)]
+async fn the_last_line_of_a_person_wins_beside_lists_repeated_ids_and_merged_ids() {
+    let line = |customer: &str, tier: Value| json!({"customerId": customer, "attributes": {"tier": tier}});
+    let special_lines = [
+        vec![line("ann", json!("last"))],
+        vec![line("ann", json!(["a list"])), line("ann", json!("last"))],
+        vec![line("ann", json!("first")), line("bob", json!(["a list"])), line("ann", json!("last"))],
+        vec![line("ann", json!("first")), line("ann", json!("last"))],
+        vec![line("ann", json!("first")), line("former", json!("last"))],
+        vec![line("former", json!("first")), line("ann", json!("last"))],
+    ];
+
+    for special in special_lines {
+        let node = Node::start().await;
+        node.ok("PUT", "/api/v1/profiles/former", r#"{"attributes": {"age": 30}}"#).await;
+        node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "former"}"#).await;
+        let plain = |number| line(&format!("c{number}"), json!("gold"));
+        let lines = Vec::from_iter((0..20).map(plain).chain(special.clone()).chain((20..40).map(plain)));
+
+        let body: String = lines.iter().map(|line| format!("{line}\n")).collect();
+        let answer = node.ok("POST", "/api/v1/import/profiles", &body).await;
+
+        assert_eq!(answer["updated"], lines.len(), "{special:?}");
+        let ann = node.ok("GET", "/api/v1/profiles/ann", "").await;
+        assert_eq!(ann["attributes"], json!({"age": 30, "tier": "last"}), "{special:?}");
+        for number in 0..40 {
+            let other = node.ok("GET", &format!("/api/v1/profiles/c{number}"), "").await;
+            assert_eq!(other["attributes"], json!({"tier": "gold"}), "{special:?}");
+        }
+    }
+}

@@ -4,15 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bincode::Encode;
 use futures_util::FutureExt;
 use proffer_engine::codec;
 use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::limits::TABLE_ROWS_MAX;
 use proffer_engine::profile::command::past::PastRecords;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::redemption::CodeUpdate;
+use proffer_engine::profile::command::table::{ProfileTable, TableRow};
 use proffer_engine::profile::command::{LeftBehind, PutRow, ShardOp};
 use proffer_engine::profile::slots::Slot;
 use proffer_engine::profile::state::codes::PersonalCode;
@@ -24,10 +27,10 @@ use crate::client::merging::in_batches;
 use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
 use crate::requests::Listing;
 use crate::routing::pause_before_rerouting;
-use crate::types::error::Error;
+use crate::types::error::{Error, Outcome};
 use crate::types::limits::{ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
 use crate::types::task;
-use crate::types::throttle::Work;
+use crate::types::throttle::{Permit, Work};
 
 /// The maximum size of one shard batch of a bulk write, in bytes.
 const PART_BYTES: usize = ENTRY_BYTES_MAX / 4;
@@ -47,6 +50,49 @@ impl Handle {
             (customer.clone(), ShardOp::PatchProfile { tenant: tenant.clone(), customer, patch: Box::new(patch) })
         });
         self.write_bulk(tenant, ops.collect(), deadline).await
+    }
+
+    /// Like [`Handle::patch_profiles`], for the rows of a table. A shard applies many rows as one command, unless one of
+    /// them needs a command of its own, such as that of a merged id. It then gets its remaining rows as single patches.
+    ///
+    /// # Errors
+    /// [`Error::Partial`] says how many were applied and which were refused.
+    pub async fn patch_table(&self, table: ProfileTable, deadline: Instant) -> Result<usize, Error> {
+        self.known(&table.tenant)?;
+        let table = Arc::new(table);
+        let asked = table.rows.len();
+
+        let map = self.local().shard_map();
+        let slots = Vec::from_iter(table.rows.iter().map(|row| self.local().slot(&table.tenant, &row.customer)));
+        let mut by_shard = BTreeMap::<ShardId, Vec<usize>>::new();
+        slots.iter().enumerate().for_each(|(index, slot)| by_shard.entry(map.owner(*slot)).or_default().push(index));
+
+        let mut writers = JoinSet::new();
+        for (shard, indexes) in by_shard {
+            task::spawn_in(&mut writers, write_tables(self.clone(), shard, Arc::clone(&table), indexes, deadline));
+        }
+
+        let mut whole = Written::default();
+        let mut is_written = vec![false; asked];
+        while let Some(part) = writers.join_next().await {
+            let (written, stopped) = part.unwrap_or((Vec::new(), Some(Error::Unknown)));
+            whole.applied += written.len();
+            whole.changed += written.len();
+            written.into_iter().for_each(|index| is_written[index] = true);
+            stopped.into_iter().for_each(|error| whole.stop(error));
+        }
+        if whole.applied == asked || whole.stopped.is_some() {
+            return whole.into_result(asked);
+        }
+
+        let mut left = Vec::new();
+        for (index, row) in table.rows.iter().enumerate() {
+            let patch = Box::new(table.patch(row));
+            let op = ShardOp::PatchProfile { tenant: table.tenant.clone(), customer: row.customer.clone(), patch };
+            let items = if is_written[index] { &mut whole.sent } else { &mut left };
+            items.push((index..index + 1, slots[index], op));
+        }
+        self.write_rest(&table.tenant, whole, left, deadline).await.into_result(asked)
     }
 
     /// Upserts rows of a customer schema, which the caller has validated. Returns the number applied.
@@ -117,8 +163,6 @@ impl Handle {
     }
 
     /// Writes operations in chunks. Shards work in parallel, and each applies its chunks in order.
-    /// An operation about a merged id goes to the merged profile in a later round.
-    /// If that changes the order of a person's operations, they are all written again in the right order.
     async fn write_bulk(
         &self,
         tenant: &TenantId,
@@ -134,20 +178,33 @@ impl Handle {
             (first..asked, self.local().slot(tenant, &customer), op)
         };
         let ops: Vec<Item> = ops.into_iter().map(slotted).collect();
-        let mut whole = self.write_rounds(tenant, ops, deadline).await;
+        self.write_rest(tenant, Written::default(), ops, deadline).await.into_result(asked)
+    }
+
+    /// Writes the operations of a bulk write that are not `written` yet, and returns the result of the whole write.
+    ///
+    /// An operation about a merged id goes to the merged profile in a later round.
+    /// If that changes the order of a person's operations, they are all written again in the right order.
+    async fn write_rest(&self, tenant: &TenantId, written: Written, ops: Vec<Item>, deadline: Instant) -> Written {
+        let mut whole = self.write_rounds(tenant, written, ops, deadline).await;
 
         if whole.stopped.is_none() && !whole.merge_targets.is_empty() {
-            let repeated = self.write_rounds(tenant, whole.take_reordered(), deadline).await;
+            let repeated = self.write_rounds(tenant, Written::default(), whole.take_reordered(), deadline).await;
             whole.applied -= repeated.refused.len();
             whole.refused.extend(repeated.refused);
             whole.stopped = repeated.stopped.map(Error::in_doubt);
         }
-        whole.into_result(asked)
+        whole
     }
 
-    /// Routes operations until each is applied or refused, or until an error stops the write.
-    async fn write_rounds(&self, tenant: &TenantId, mut ops: Vec<Item>, deadline: Instant) -> Written {
-        let mut whole = Written::default();
+    /// Routes operations until each is applied or refused, or until an error stops the write. Adds the results to `whole`.
+    async fn write_rounds(
+        &self,
+        tenant: &TenantId,
+        mut whole: Written,
+        mut ops: Vec<Item>,
+        deadline: Instant,
+    ) -> Written {
         while !ops.is_empty() {
             let map = self.local().shard_map();
             let mut by_shard = BTreeMap::<ShardId, Vec<Item>>::new();
@@ -321,6 +378,61 @@ fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>, bytes_max
     std::iter::from_fn(next).collect()
 }
 
+/// Waits until the tenant may send a part of a bulk write. Returns the part's size in bytes, and a permit to hold meanwhile.
+///
+/// Beside another tenant, parts are small, go one at a time, and have pauses between them.
+async fn await_turn(handle: &Handle, tenant: &TenantId, deadline: Instant) -> Result<(usize, Option<Permit>), Error> {
+    match handle.throttle_in_force(tenant) {
+        None => Ok((PART_BYTES, None)),
+        Some(throttle) => Ok((THROTTLED_PART_BYTES, Some(throttle.acquire_within(Work::Part, deadline).await?))),
+    }
+}
+
+/// Sends the rows at `indexes` to their shard, as one table after another, until the shard refuses one.
+/// Returns the indexes of the applied rows, and the error of a table whose outcome is unknown.
+async fn write_tables(
+    handle: Handle,
+    shard: ShardId,
+    table: Arc<ProfileTable>,
+    mut indexes: Vec<usize>,
+    deadline: Instant,
+) -> (Vec<usize>, Option<Error>) {
+    let mut written = 0;
+    let mut result = Ok(());
+    while written < indexes.len() && result.is_ok() {
+        let rows = indexes[written..].iter().map(|index| &table.rows[*index]);
+        result = write_table(&handle, shard, &table, rows, deadline).await.map(|count| written += count);
+    }
+
+    indexes.truncate(written);
+    (indexes, result.err().filter(|error| error.outcome() != Outcome::NotApplied))
+}
+
+/// Sends the first of `rows` as one command, and returns their number.
+async fn write_table(
+    handle: &Handle,
+    shard: ShardId,
+    table: &ProfileTable,
+    rows: impl Iterator<Item = &TableRow>,
+    deadline: Instant,
+) -> Result<usize, Error> {
+    let (bytes_max, _permit) = await_turn(handle, &table.tenant, deadline).await?;
+
+    let mut bytes = 0;
+    let fits = |row: &&TableRow| {
+        let is_first = bytes == 0;
+        bytes += row.bytes();
+        is_first || bytes <= bytes_max
+    };
+    let part = table.with_rows(rows.take(TABLE_ROWS_MAX).take_while(fits).cloned().collect());
+    let count = part.rows.len();
+
+    let class = TrafficClass::Bulk(table.tenant.clone());
+    let request = ShardRequest::Write { class, ops: vec![ShardOp::PatchProfiles(Arc::new(part))] };
+    let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
+    handle.inner.leader_client.call(shard, &request, deadline).await.map(|_| count)
+}
+
 /// Sends one shard's share of a bulk write, waiting its turn while the shard is busy.
 ///
 /// Stops at the first chunk with a slot that the shard does not hold, or that the shard has interrupted. The operations
@@ -335,13 +447,9 @@ async fn write_chunks(
     let mut written = Written::default();
     let mut ops = ops.into_iter().peekable();
     while ops.peek().is_some() {
-        // Beside another tenant, parts are small, go one at a time, and have pauses between them.
-        let (bytes, _permit) = match handle.throttle_in_force(&tenant) {
-            None => (PART_BYTES, None),
-            Some(throttle) => match throttle.acquire_within(Work::Part, deadline).await {
-                Ok(permit) => (THROTTLED_PART_BYTES, Some(permit)),
-                Err(error) => return (Written { stopped: Some(error), ..written }, Vec::new()),
-            },
+        let (bytes, _permit) = match await_turn(&handle, &tenant, deadline).await {
+            Ok(turn) => turn,
+            Err(error) => return (Written { stopped: Some(error), ..written }, Vec::new()),
         };
 
         let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
@@ -409,7 +517,6 @@ async fn remember_all(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::error::Outcome;
 
     #[test]
     fn an_earlier_refusal_does_not_hide_an_unknown_outcome() {

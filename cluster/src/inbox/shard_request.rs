@@ -169,7 +169,9 @@ impl ShardRequest {
 
     /// Returns the size of the request, as a number of commands of about equal cost.
     pub(crate) fn command_count(&self) -> usize {
-        if let ShardRequest::Write { ops, .. } = self { ops.len().max(1) } else { 1 }
+        let ShardRequest::Write { ops, .. } = self else { return 1 };
+        let of_op = |op: &ShardOp| if let ShardOp::PatchProfiles(table) = op { table.rows.len() } else { 1 };
+        ops.iter().map(of_op).sum::<usize>().max(1)
     }
 
     /// Returns true if the request needs a random seed. A decision with an idempotency key derives its seed from the key.

@@ -109,6 +109,9 @@ impl EscrowClient {
             | ShardOp::PatchProfile { tenant, customer, .. } => {
                 self.note_held(state, tenant, customer);
             }
+            ShardOp::PatchProfiles(table) => {
+                table.rows.iter().for_each(|row| self.note_held(state, &table.tenant, &row.customer));
+            }
             ShardOp::Tick => self.note_due(state, (*now).max(state.log_time())),
             ShardOp::Lapse(through) => self.note_due(state, (*now).max(state.log_time()).min(*through)),
             ShardOp::Escrow { messages, .. } => messages.iter().for_each(|message| self.note_totals(state, message)),

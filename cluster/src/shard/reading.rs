@@ -108,7 +108,10 @@ fn view_profile(state: &ShardState, id: &ProfileId, now: Timestamp) -> Option<Pr
     profile.hide_expired_reservations(now);
 
     let named = |values: &Values| {
-        values.unpacked().map(|(symbol, value)| (Arc::clone(symbols.name(symbol)), value)).collect::<Vec<_>>()
+        values
+            .unpacked(&symbols.words)
+            .map(|(symbol, value)| (Arc::clone(symbols.name(symbol)), value))
+            .collect::<Vec<_>>()
     };
     let mut segments: Vec<_> = profile.segments.iter().map(|symbol| Arc::clone(symbols.name(*symbol))).collect();
     segments.sort_unstable();

@@ -10,6 +10,7 @@ use proffer_engine::profile::apply::{Outcome, Refusal};
 use proffer_engine::profile::command::decision::EmptyReason;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
+use proffer_engine::profile::packed::values::PackedValue;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -225,7 +226,7 @@ async fn writes_of_one_call_stay_in_order_when_an_entry_is_refused() {
     assert_eq!(write.answer(), ShardAnswer::Applied(40));
     let state = bench.leader.state();
     let (_, profile) = state.profiles_of(&tenant()).next().unwrap();
-    assert!(profile.attributes.unpacked().any(|(_, value)| value == Value::Number(39.0)), "the last one wins");
+    assert!(profile.attributes.iter().any(|(_, value)| value == PackedValue::Number(39.0)), "the last one wins");
 }
 
 #[tokio::test(start_paused = true)]

@@ -222,7 +222,7 @@ pub(crate) struct DecisionContext<'a> {
     pub(crate) at: &'a Instant,
     /// The tenant's calendar at the time of the decision. Offer schedules use this calendar.
     pub(crate) tenant_frame: &'a CalendarFrame,
-    pub(crate) history: History,
+    pub(crate) history: History<'a>,
     /// Learned statistics of how customers respond to offers.
     pub(crate) learned: &'a Learned,
     /// The seed of random draws.
@@ -253,9 +253,11 @@ impl Unpacked {
 
 /// A summary of a profile's impressions, built for one decision.
 #[derive(Debug, Default)]
-pub(crate) struct History {
-    /// The distinct offers in the history, sorted by key.
-    pub(crate) seen: SmallVec<[Seen; HISTORY]>,
+pub(crate) struct History<'a> {
+    /// The profile; `None` if the decision ignores its impressions.
+    profile: Option<&'a Profile>,
+    /// The distinct offers in the history, sorted by key. Only some rules and policies need them.
+    seen: OnceCell<SmallVec<[Seen; HISTORY]>>,
     /// The number of impressions that the profile still stores.
     total: u64,
     /// The start of the longest window in which a rule has counted one offer, and its impressions, sorted by offer.
@@ -265,10 +267,17 @@ pub(crate) struct History {
     complete: bool,
 }
 
-impl History {
-    /// Returns the summary of one offer. O(log offers).
-    fn of(&self, offer: OfferKey) -> Option<&Seen> {
-        Some(&self.seen[self.seen.binary_search_by_key(&offer, |seen| seen.offer).ok()?])
+impl<'a> History<'a> {
+    /// O(1).
+    pub(crate) fn of(profile: Option<&'a Profile>) -> Self {
+        let total = profile.map_or(0, |profile| profile.exposures.len() as u64);
+        History { profile, total, complete: profile.is_none_or(Profile::is_history_whole), ..History::default() }
+    }
+
+    /// Returns the offers that the customer has seen or that a strict contact policy has reserved, with duplicates.
+    pub(crate) fn offers(&self) -> impl Iterator<Item = OfferKey> {
+        let listed = |profile: &'a Profile| profile.exposures.kinds().map(|kind| kind.last.offer);
+        self.profile.into_iter().flat_map(move |profile| listed(profile).chain(unlisted_offers(profile)))
     }
 
     /// Returns false if the customer's past impressions, plus `choices` offers chosen for the current answer, are
@@ -319,12 +328,24 @@ pub(crate) fn measured(
 }
 
 impl DecisionContext<'_> {
+    /// Returns the distinct offers in the history, sorted by key. The first call is O(kinds · log).
+    pub(crate) fn seen(&self) -> &[Seen] {
+        let Some(profile) = self.history.profile else { return &[] };
+        self.history.seen.get_or_init(|| summarize(self.snapshot, profile))
+    }
+
+    /// Returns the summary of one offer. O(log offers).
+    fn seen_of(&self, offer: OfferKey) -> Option<&Seen> {
+        let all = self.seen();
+        Some(&all[all.binary_search_by_key(&offer, |seen| seen.offer).ok()?])
+    }
+
     /// Returns false if `limit` is out of reach even with the whole history plus `choices` offers of this response.
     /// This quick test rules out most limits before any impressions are counted by time window.
     pub(crate) fn could_reach(&self, limit: &Limit, counted: Counted, choices: u64) -> bool {
         let History { total, complete, .. } = &self.history;
         let upper_bound = match counted {
-            Counted::Offer(offer) => self.history.of(offer).map_or(0, |seen| seen.times.into()),
+            Counted::Offer(offer) => self.seen_of(offer).map_or(0, |seen| seen.times.into()),
             _ => *total,
         };
         let is_within_reach = |count: u64| count + choices >= limit.max_count;
@@ -352,7 +373,7 @@ impl DecisionContext<'_> {
     /// The first call decodes the window, and further calls are O(log).
     pub(crate) fn listed_impressions(&self, offer: OfferKey, placement: Option<PlacementKey>, window: Window) -> u64 {
         let now = self.at.now;
-        let Some((profile, seen)) = self.profile.zip(self.history.of(offer)) else { return 0 };
+        let Some((profile, seen)) = self.profile.zip(self.seen_of(offer)) else { return 0 };
         let is_counted = |seen: &Exposure| seen.offer == offer && placement.is_none_or(|only| only == seen.placement());
         let start = match window.start(now) {
             None if placement.is_none() => return seen.times.into(),
@@ -379,12 +400,12 @@ impl DecisionContext<'_> {
         let inside = |seen: &&Seen| {
             seen.offer_index.is_some_and(|offer_index| self.sub_category(offer_index) == Some(sub_category))
         };
-        self.history.seen.iter().filter(inside).map(|seen| self.impressions(Counted::Offer(seen.offer), window)).sum()
+        self.seen().iter().filter(inside).map(|seen| self.impressions(Counted::Offer(seen.offer), window)).sum()
     }
 
     /// Returns the time of an offer's last impression.
     pub(crate) fn last_shown(&self, offer: OfferKey) -> Option<Timestamp> {
-        self.history.of(offer)?.last
+        self.seen_of(offer)?.last
     }
 
     /// Returns an offer's category at its last impression, or else its current category.
@@ -436,9 +457,17 @@ pub(crate) struct Chosen {
     pub(crate) mandatory: bool,
 }
 
+/// Returns the offers whose impressions have left the history by age, or are reserved by a strict contact policy.
+fn unlisted_offers(profile: &Profile) -> impl Iterator<Item = OfferKey> {
+    let all = profile.interactions.iter().flat_map(|history| {
+        let held = history.policy_holds.iter().map(|hold| hold.counted);
+        held.chain(history.older.iter().map(|(counted, _)| *counted))
+    });
+    all.filter_map(|counted| if let Counted::Offer(offer) = counted { Some(offer) } else { None })
+}
+
 /// Summarizes by offer a profile's impressions, and those that strict contact policies have reserved. O(kinds · log).
-pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> History {
-    let Some(profile) = profile else { return History { complete: true, ..History::default() } };
+fn summarize(snapshot: &Snapshot, profile: &Profile) -> SmallVec<[Seen; HISTORY]> {
     let mut seen = SmallVec::<[Seen; HISTORY]>::new();
     seen.reserve_exact(profile.exposures.kinds_max());
     for Kind { last, count } in profile.exposures.kinds() {
@@ -451,18 +480,8 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
             times,
         });
     }
-    let total = profile.exposures.len() as u64;
-
-    let mut complete = true;
-    if let Some(interactions) = &profile.interactions {
-        complete = profile.is_history_whole();
-        let held = interactions.policy_holds.iter().map(|hold| hold.counted);
-        for counted in held.chain(interactions.older.iter().map(|(counted, _)| *counted)) {
-            if let Counted::Offer(offer) = counted {
-                seen.push(Seen { offer, offer_index: None, last: None, category: None, times: 0 });
-            }
-        }
-    }
+    unlisted_offers(profile)
+        .for_each(|offer| seen.push(Seen { offer, offer_index: None, last: None, category: None, times: 0 }));
 
     // In a long list, sorting the keys alone is several times as fast.
     if seen.spilled() {
@@ -479,5 +498,5 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
     });
 
     seen.iter_mut().for_each(|seen| seen.offer_index = snapshot.offer_index(seen.offer));
-    History { seen, total, by_offer: RefCell::default(), complete }
+    seen
 }

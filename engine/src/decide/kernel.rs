@@ -6,7 +6,7 @@
 use smallvec::SmallVec;
 
 use crate::decide::compute::{compute, compute_without_profile};
-use crate::decide::context::{DecisionContext, Scratch, StrataRead, TauRead, Unpacked, measured, recent_history};
+use crate::decide::context::{DecisionContext, History, Scratch, StrataRead, TauRead, Unpacked, measured};
 use crate::decide::degraded::is_degraded;
 use crate::decide::explain::Reasons;
 use crate::decide::filling::{Filled, Filling, Pick};
@@ -69,7 +69,7 @@ pub fn decide(
         learned,
         seed,
         steps: scratch.steps.unwrap_or(snapshot.shared.decision_steps),
-        history: recent_history(snapshot, subject.profile),
+        history: History::of(subject.profile),
         measured: &measured,
         unpacked: &Unpacked::default(),
     };

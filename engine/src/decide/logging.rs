@@ -140,7 +140,7 @@ fn logged_value(name: &str, subject: Subject<'_>, request: &Request) -> Option<V
     let value = match namespace {
         Namespace::Attributes => of_request(&request.attributes),
         Namespace::Context => of_request(&request.context),
-        _ => subject.profile?.attributes.get(subject.symbols.find(&path)?),
+        _ => subject.profile?.attributes.get(subject.symbols.find(&path)?, &subject.symbols.words),
     };
     value.filter(|value| !value.is_null() && encoded_len(value) <= LOGGED_VALUE_BYTES_MAX)
 }

@@ -306,7 +306,7 @@ pub(crate) fn gather_facts<'a>(
         for (symbol, value) in values.iter() {
             let slot = slots[symbol.0 as usize] as usize;
             if slot < facts.len() && (!is_limited || is_listed(symbol)) {
-                read.push((slot, value.unpack()));
+                read.push((slot, value.unpack(&subject.symbols.words)));
             }
         }
         for (slot, value) in ctx.unpacked.keep(read) {
@@ -487,7 +487,7 @@ fn bar_recent(
     if !scopes.channels.is_empty() || !scopes.placements.is_empty() {
         evaluation.late_by_slot.push(number);
     }
-    for offer_index in ctx.history.seen.iter().filter_map(|seen| seen.offer_index) {
+    for offer_index in ctx.seen().iter().filter_map(|seen| seen.offer_index) {
         if evaluation.binds(ctx, scopes, offer_index, NOWHERE) && !evaluation.passes(ctx, rule, offer_index) {
             bitset::set(&mut evaluation.fail, offer_index);
         }
@@ -500,7 +500,11 @@ fn bar_recent_by_own_rules(
     evaluation: &mut FlowEvaluation<'_>,
     selector: &Selector<RuleKey>,
 ) {
-    for seen in &ctx.history.seen {
+    if ctx.snapshot.parts.iter().all(|part| part.block.recency.is_none()) {
+        return;
+    }
+
+    for seen in ctx.seen() {
         let (Some(offer_index), Some(_)) = (seen.offer_index, seen.last) else { continue };
         let (Part { block, .. }, position) = ctx.locate(offer_index);
         // Rules and offers of a history lie far apart in memory: a bit tells whether there is anything to look at.

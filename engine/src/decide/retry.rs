@@ -135,12 +135,11 @@ fn lost_unit(ctx: &DecisionContext<'_>, proposition: &Proposition, which: (Decis
     if interactions.offers.outcomes().iter().any(|outcome| outcome.proposition() == Some(which)) {
         return None;
     }
-    let lapsed = interactions.lapsed.iter().filter(|lapsed| (lapsed.decision, lapsed.rank) == which);
     let expired = interactions
         .reservations
         .iter()
         .filter(|held| (held.decision, held.rank) == which && held.expires_at <= ctx.at.now);
-    let lost: Vec<CapKey> = lapsed.map(|lapsed| lapsed.cap).chain(expired.map(|held| held.cap)).collect();
+    let lost: Vec<CapKey> = interactions.lapsed_caps(which).chain(expired.map(|held| held.cap)).collect();
     ctx.snapshot.caps(proposition.offer).iter().find(|cap| lost.contains(&cap.cap)).map(|cap| match cap.scope {
         CapScope::Profile => RemovalReason::ProfileCap(cap.cap),
         CapScope::Global => RemovalReason::GlobalCap(cap.cap),

@@ -1,6 +1,6 @@
 //! The inputs of a decision, for questions about single offers.
 
-use crate::decide::context::{DecisionContext, Unpacked, measured, recent_history};
+use crate::decide::context::{DecisionContext, History, Unpacked, measured};
 use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::request::Request;
 use crate::decide::slots;
@@ -52,7 +52,7 @@ impl Situation<'_> {
             learned,
             seed: 0,
             steps: steps.unwrap_or(shared.decision_steps),
-            history: recent_history(snapshot, profile),
+            history: History::of(profile),
             measured: &measured,
             unpacked: &Unpacked::default(),
         };

@@ -106,18 +106,20 @@ pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) 
     }
 
     let Some(profile) = ctx.profile else { return found };
-    for touched in profile.caps_touched() {
+    let reads_history =
+        ctx.shared.zone_attribute.is_some() || ctx.snapshot.parts.iter().any(|part| part.block.has_backfills);
+    for (touched, used_max) in profile.caps_touched() {
         for part in &ctx.snapshot.parts {
             let Ok(index) = part.block.cap_of.binary_search_by_key(&touched, |(cap, _, _)| *cap) else { continue };
             let (_, position, place) = part.block.cap_of[index];
             let cap = &part.block.caps.items()[place as usize];
-            if used(ctx, cap) >= cap.limit {
+            if (reads_history || used_max >= cap.limit) && used(ctx, cap) >= cap.limit {
                 single.push((cap.placement, part.first() + position));
             }
         }
     }
 
-    if ctx.shared.zone_attribute.is_some() || ctx.snapshot.parts.iter().any(|part| part.block.has_backfills) {
+    if reads_history {
         single.extend(reached_by_history(ctx, profile));
     }
     found
@@ -125,7 +127,7 @@ pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) 
 
 /// Returns the offers that a profile cap bars with the help of the customer's history, each with the cap's placement.
 fn reached_by_history(ctx: &DecisionContext<'_>, profile: &Profile) -> Vec<(Option<PlacementKey>, u32)> {
-    let mut offers: Vec<OfferKey> = ctx.history.seen.iter().map(|seen| seen.offer).collect();
+    let mut offers: Vec<OfferKey> = ctx.history.offers().collect();
     offers.extend(profile.outcomes().iter().map(|outcome| outcome.offer));
     offers.extend(
         profile.interactions.iter().flat_map(|interactions| interactions.reservations.iter()).map(|held| held.offer),

@@ -15,6 +15,7 @@ use crate::decide::request::{Explain, Request};
 use crate::keys::{CapKey, FlowKey, OfferKey, Revision, SchemaKey, Symbol};
 use crate::learn::{Learned, Tallies};
 use crate::profile::command::decision::{Decision, EmptyReason, Proposition, PropositionKind};
+use crate::profile::packed::values::PackedValue;
 use crate::profile::state::Profile;
 use crate::profile::state::view::{EscrowView, Free, Instant, Subject};
 use crate::profile::store::symbols::Symbols;
@@ -351,13 +352,14 @@ impl Trace {
     }
 }
 
-/// Renumbers the profile's symbols from 0, keeping their order, and returns their names.
+/// Renumbers the profile's symbols from 0, keeping their order, and returns their names. The profile then needs no dictionary.
 fn rename(profile: &mut Profile, symbols: &Symbols) -> Vec<Arc<str>> {
     let mut used: Vec<Symbol> = profile.symbols().collect();
     used.sort_unstable();
     used.dedup();
 
-    profile.rename(|symbol| Symbol(used.partition_point(|known| *known < symbol) as u32));
+    let renumber = |symbol| Symbol(used.partition_point(|known| *known < symbol) as u32);
+    profile.rename(renumber, |word| PackedValue::of_word(word, &symbols.words));
     used.iter().map(|symbol| Arc::clone(symbols.name(*symbol))).collect()
 }
 

@@ -207,7 +207,9 @@ impl Snapshot {
     pub fn customer_calendar(&self, subject: Subject<'_>) -> Option<Calendar> {
         let symbol = subject.symbols.find(self.shared.zone_attribute.as_ref()?)?;
         let profile = subject.profile?;
-        profile.all_values().find_map(|values| self.calendar().in_zone(values.get(symbol)?.as_text()?))
+        profile
+            .all_values()
+            .find_map(|values| self.calendar().in_zone(values.get(symbol, &subject.symbols.words)?.as_text()?))
     }
 
     /// Returns an offer as authored. O(1).

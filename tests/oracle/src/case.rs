@@ -60,7 +60,7 @@ fn visible_part(profile: &Profile, symbols: &Symbols, request: &Request) -> Prof
     let Some(readable) = &request.readable else { return visible };
     for named in std::iter::once(&mut visible.attributes).chain(visible.rows.iter_mut().map(|(_, row)| row)) {
         *named = named
-            .unpacked()
+            .unpacked(&symbols.words)
             .filter(|(name, _)| readable.attributes.contains(&symbols.name(*name).to_string()))
             .collect();
     }
@@ -97,7 +97,10 @@ impl<'a> Case<'a> {
         let mut segments: BTreeSet<String> =
             visible.segments.iter().map(|symbol| fold_case(symbols.name(*symbol)).into_owned()).collect();
         segments.extend(request.segments.iter().map(|segment| fold_case(segment).into_owned()));
-        let values = profile.attributes.unpacked().chain(profile.rows.iter().flat_map(|(_, row)| row.unpacked()));
+        let values = profile
+            .attributes
+            .unpacked(&symbols.words)
+            .chain(profile.rows.iter().flat_map(|(_, row)| row.unpacked(&symbols.words)));
         let mut zones =
             values.filter(|(name, _)| Some(symbols.name(*name).to_string()) == catalog.settings().zone_attribute());
         let own = zones.find_map(|(_, zone)| Calendar::new(zone.as_text()?, catalog.settings().week_start).ok());
@@ -355,7 +358,7 @@ fn facts(
             facts.insert(format!("{prefix}.{name}"), value.clone());
         }
     }
-    for (symbol, value) in profile.attributes.unpacked() {
+    for (symbol, value) in profile.attributes.unpacked(&symbols.words) {
         facts.insert(format!("customer.{}", symbols.name(symbol)), value);
     }
     for source in &flow.sources {
@@ -363,7 +366,7 @@ fn facts(
         let Some(schema) = schema.filter(|schema| schema.body.status == Status::Active) else { continue };
         let columns: Vec<(String, Value)> = match schema.body.entity_type {
             SchemaEntity::Customer => {
-                let row = profile.row(schema.key).into_iter().flat_map(|row| row.unpacked());
+                let row = profile.row(schema.key).into_iter().flat_map(|row| row.unpacked(&symbols.words));
                 row.map(|(symbol, value)| (symbols.name(symbol).to_string(), value)).collect()
             }
             SchemaEntity::Reference => {

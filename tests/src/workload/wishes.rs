@@ -64,7 +64,15 @@ impl Workload {
                 (wish.method, wish.path, wish.key) = ("POST", kept.path.to_owned(), Some(kept.key));
                 wish.body = Some(kept.body);
             }
-            (_, 760..810) => {
+            (_, 760..775) => {
+                // The import of a table, whose repeated text enters the shard's dictionary.
+                let text = format!("tier-{}", unique % 3);
+                let attributes = json!({"number": unique, "a": text, "b": text, "c": text, "d": text});
+                wish.call = Call::WriteProfile { customer: customer.clone(), value: unique };
+                (wish.method, wish.path) = ("POST", "/import/profiles".to_owned());
+                wish.body = Some(json!({"customerId": customer, "attributes": attributes}));
+            }
+            (_, 775..810) => {
                 wish.call = Call::WriteProfile { customer: customer.clone(), value: unique };
                 (wish.method, wish.path) = ("PUT", format!("/profiles/{customer}"));
                 wish.body = Some(json!({"attributes": {"number": unique}}));

@@ -47,10 +47,10 @@ fn conditions(load: &Workload, prefix: &str, and: &str) -> Vec<String> {
 }
 
 fn attributes(load: &Workload, profile: &Profile) -> Vec<(String, f64)> {
-    let named = |(symbol, value): &(_, proffer_engine::value::Value)| {
-        (load.symbols.name(*symbol).to_string(), value.as_number().expect("attributes of the workload are numbers"))
+    let named = |(symbol, value): (_, proffer_engine::value::Value)| {
+        (load.symbols.name(symbol).to_string(), value.as_number().expect("attributes of the workload are numbers"))
     };
-    profile.attributes.iter().map(named).collect()
+    profile.attributes.unpacked(&load.symbols.words).map(named).collect()
 }
 
 fn kernel(load: &Workload, profile: &Profile) -> (Duration, u32) {

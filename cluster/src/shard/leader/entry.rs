@@ -468,6 +468,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         Refusal::ProfileTooLarge
         | Refusal::ImportExpired
         | Refusal::ExportForgotten
+        | Refusal::NeedsSingleRows
         | Refusal::TooManyCodes
         | Refusal::Malformed(_)
         | Refusal::NotProposed

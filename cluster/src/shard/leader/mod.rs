@@ -361,6 +361,7 @@ impl ShardLeader {
             self.commit_in_flight()
         } else {
             self.is_overlay_stale = true;
+            self.state.prefetch_all(commands.iter().filter_map(|command| command.op.customer()));
             commands.iter().map(|command| self.run(position, command)).collect()
         };
         self.check_growth("the shard's minimum catalog revision", fence.0, self.state.fence().0)?;

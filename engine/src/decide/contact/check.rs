@@ -188,6 +188,6 @@ pub(super) fn shown_of(
     holds: impl Fn(&Seen) -> bool,
 ) -> (Option<OfferKey>, bool) {
     let within = |last: Option<Timestamp>| last.is_some_and(|last| ctx.at.now.since_ms(last) < lookback_ms);
-    let mut shown = ctx.history.seen.iter().filter(|seen| within(seen.last) && holds(seen));
+    let mut shown = ctx.seen().iter().filter(|seen| within(seen.last) && holds(seen));
     (shown.next().map(|seen| seen.offer), shown.next().is_some())
 }

@@ -181,7 +181,7 @@ fn bar_by_count(ctx: &DecisionContext<'_>, limits: &[Limit], scopes: &Scopes, ev
         return set_offers(ctx, into, &scopes.offers);
     }
 
-    for seen in &ctx.history.seen {
+    for seen in ctx.seen() {
         let Some(offer_index) = seen.offer_index else { continue };
         if scopes.offers.binary_search(&seen.offer).is_ok() && is_any_reached(ctx, limits, Counted::Offer(seen.offer)) {
             bitset::set(into.write(), offer_index);
@@ -249,7 +249,7 @@ fn gather(
             Tally::All => return Gathered::all_if(is_any_reached(ctx, limits, Counted::All)),
             Tally::Own if limits.iter().any(|limit| limit.max_count == 0) => return Gathered::All,
             Tally::Own => {
-                for seen in &ctx.history.seen {
+                for seen in ctx.seen() {
                     if let Some(offer_index) = seen.offer_index
                         && limits.iter().any(|limit| ctx.history.may_hold_of(seen, limit.max_count))
                         && is_any_reached(ctx, limits, Counted::Offer(seen.offer))
@@ -304,7 +304,7 @@ fn gather(
 /// Adds the offers of each recently shown category to `set`, except an offer that was its category's only one shown.
 fn gather_categories(ctx: &DecisionContext<'_>, lookback_ms: i64, set: &mut LazyBitset) {
     let mut done: Vec<CategoryKey> = Vec::new();
-    for seen in &ctx.history.seen {
+    for seen in ctx.seen() {
         let Some(category) = ctx.category_of_seen(seen).filter(|category| !done.contains(category)) else { continue };
         done.push(category);
         let (first, second) = shown_of(ctx, lookback_ms, |seen| ctx.category_of_seen(seen) == Some(category));

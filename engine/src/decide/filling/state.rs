@@ -73,9 +73,8 @@ impl<'a, 'b> Filling<'a, 'b> {
         let words = ctx.snapshot.words();
         let mut seen = scratch.take(words);
         ctx.history
-            .seen
-            .iter()
-            .filter_map(|seen| seen.offer_index)
+            .offers()
+            .filter_map(|offer| ctx.snapshot.offer_index(offer))
             .for_each(|offer_index| bitset::set(&mut seen, offer_index));
         Filling {
             ctx,

@@ -201,7 +201,7 @@ impl InteractionHistory {
     /// Computes the minimums and maximums of metrics again from the facts. O(facts).
     pub(super) fn restore_extremes(&mut self) {
         let counted = self.orders.iter().flat_map(|order| contribution(&order).metrics);
-        let outcomes = self.offers.outcomes().iter().chain(self.offers.withheld());
+        let outcomes = self.offers.all_outcomes();
         let counted = counted.chain(self.receipts.occurrences()).chain(outcomes.flat_map(OutcomeFact::occurrences));
         self.metrics.restore_extremes(counted.map(|(feed, _)| feed));
     }

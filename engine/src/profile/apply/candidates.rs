@@ -266,7 +266,7 @@ impl<L: StateReader> Draft<'_, L> {
             return;
         }
 
-        let index = profile.offer_facts().outcomes().iter().position(|known| mention.is_outcome(known, order.hash));
+        let index = profile.offer_facts().outcomes().position(|known| mention.is_outcome(known, order.hash));
         let removed = index.map(|index| self.remove_outcome(id, profile, index));
         if basis == Some(Basis::Mention) {
             order.facts.retain(|fact| {

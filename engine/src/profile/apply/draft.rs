@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use smallvec::SmallVec;
 
@@ -23,6 +22,7 @@ use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::shard::ShardState;
+use crate::profile::store::symbols::FreshTexts;
 use crate::time::{Day, Timestamp};
 
 /// The changes that a command is about to make.
@@ -62,7 +62,7 @@ pub(crate) struct Writes {
     /// The plans that the command took from stored facts. The leader runs it again if the catalog has other ones.
     pub(crate) assumed_plans: Vec<Plan>,
     pub(crate) keys: Vec<(TenantId, KeyKind, KeyEntry)>,
-    pub(crate) names: Option<(TenantId, Vec<Arc<str>>)>,
+    pub(crate) texts: Option<Box<(TenantId, FreshTexts)>>,
     pub(crate) tallies: Vec<(TenantId, TallyUpdate)>,
     pub(crate) fence: Option<Revision>,
     pub(crate) level: Option<Level>,
@@ -322,15 +322,13 @@ impl Writes {
         if let Some(level) = self.level {
             state.raise_level(level);
         }
-        if let Some((tenant, names)) = &self.names {
-            state.intern(tenant, names);
+        if let Some((tenant, fresh)) = self.texts.as_deref() {
+            state.add_texts(tenant, fresh);
         }
         for (tenant, kind, entry) in self.keys {
             state.put_key(&tenant, kind, entry);
         }
-        for (id, profile) in self.profiles {
-            state.put_profile(&id, profile);
-        }
+        state.put_profiles(self.profiles);
         if let Some(through) = self.lapsed_through {
             state.lapse_suppressions(through);
         }

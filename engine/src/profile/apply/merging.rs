@@ -68,8 +68,8 @@ pub enum Unmergeable {
     /// The two profiles do not fit into one.
     #[error(
         "the merged profile would exceed the quota factBytes, or the limit on attributes, segments, rows, promotion \
-         codes, experiments, opt-outs or orders from pages; remove data from one of the two profiles first, and \
-         until then send opt-outs to both ids"
+         codes, experiments, opt-outs, orders from pages or reservations; remove data from one of the two profiles or \
+         wait for reservations to expire, and until then send opt-outs to both ids"
     )]
     TooLarge,
     /// The source is an alias of a third customer.
@@ -153,7 +153,7 @@ impl Profile {
         };
 
         let facts = self.offer_facts();
-        let outcomes = facts.outcomes().iter().chain(facts.withheld()).filter_map(heard).collect();
+        let outcomes = facts.all_outcomes().filter_map(heard).collect();
         (outcomes, self.experiments().cloned().unwrap_or_default())
     }
 }
@@ -161,7 +161,8 @@ impl Profile {
 impl ProfileTransfer {
     fn of(profile: &Profile, symbols: &Symbols) -> Self {
         let name = |symbol: &Symbol| symbols.name(*symbol).to_string();
-        let named = |values: &Values| values.unpacked().map(|(symbol, value)| (name(&symbol), value)).collect();
+        let named =
+            |values: &Values| values.unpacked(&symbols.words).map(|(symbol, value)| (name(&symbol), value)).collect();
         let mut interactions = profile.interactions.clone();
         if let Some(interactions) = &mut interactions {
             interactions.merges = interactions.merges_for_target();
@@ -191,9 +192,9 @@ impl ProfileTransfer {
             .rows
             .iter()
             .filter(|(schema, _)| target.row(*schema).is_none())
-            .map(|(schema, columns)| Ok((*schema, names.sort(columns)?)));
+            .map(|(schema, columns)| Ok((*schema, names.pack(columns)?)));
         let rows = rows.collect::<Result<Vec<_>, Refusal>>()?;
-        let attributes = names.sort(&self.attributes)?;
+        let attributes = names.pack(&self.attributes)?;
         let exposures = self.exposures.clone();
         let interactions = self.interactions.clone();
         let segments = segments.into();
@@ -447,6 +448,9 @@ impl<L: StateReader> Draft<'_, L> {
 
         let sides = [&*profile, &other].map(Profile::unnamed_outcomes);
         let uplift = profile.take_in(other, key_scope(&from))?;
+        if profile.has_too_many_values(names.words()) {
+            return Err(Refusal::ProfileTooLarge);
+        }
         self.tally(&merge.tenant, uplift.into_iter().map(TallyUpdate::Contribution));
         names.check_bytes(profile)?;
         let fresh = names.fresh();
@@ -479,7 +483,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         self.arrive(profile, merge.merge, Arriving::Expected, Some(Arriving::Received));
-        self.writes.names = fresh;
+        self.writes.texts = fresh;
         Ok(())
     }
 
@@ -699,7 +703,7 @@ impl<L: StateReader> Draft<'_, L> {
             if is_taken {
                 interactions.reservations.insert(*unit);
             } else {
-                interactions.note_lapsed(unit);
+                interactions.note_lapsed(&[*unit]);
             }
         }
     }

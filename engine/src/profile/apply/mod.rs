@@ -21,19 +21,17 @@ pub(super) mod take;
 pub mod usage;
 pub mod visitors;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
+use self::patch::names::Names;
 use crate::budget::message::EscrowMessage;
 use crate::catalog::outcomes::REDEMPTION;
 use crate::codec::encoded_len;
-use crate::expr::compare::fold_case;
-use crate::keys::{CapKey, CustomerId, OfferKey, Revision, Symbol, TenantId};
+use crate::keys::{CapKey, CustomerId, OfferKey, Revision};
 use crate::limits::{
-    ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, NAMES_PER_TENANT, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE,
-    VALUE_BYTES_PER_PROFILE,
+    ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
 };
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::apply::draft::Draft;
@@ -42,13 +40,10 @@ use crate::profile::command::{DecisionId, FirstAnswer, Position, PutProfile, Put
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::records::LogRecord;
 use crate::profile::slots::Slot;
-use crate::profile::state::codes::PersonalCode;
-
-use crate::profile::packed::values::Values;
 use crate::profile::state::Profile;
+use crate::profile::state::codes::PersonalCode;
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::shard::ShardState;
-use crate::profile::store::symbols::Symbols;
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -209,6 +204,9 @@ pub enum Refusal {
          changed; import only the lines that are newer than that export, or import everything into a new tenant"
     )]
     ExportForgotten,
+    /// A table of profiles has a row that needs a command of its own. The caller must send each row as a patch.
+    #[error("the rows of this table must be written one by one")]
+    NeedsSingleRows,
 }
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the
@@ -325,6 +323,7 @@ fn run<L: StateReader>(
             return Ok(Outcome::Released { units });
         }
         ShardOp::PatchProfile { tenant, customer, patch } => draft.patch(tenant, customer, patch)?,
+        ShardOp::PatchProfiles(table) => draft.patch_all(table)?,
         ShardOp::Tick => lapse(draft, draft.now()),
         ShardOp::Lapse(through) => lapse(draft, draft.now().min(*through)),
         ShardOp::Fence(to) => draft.writes.fence = Some(*to),
@@ -361,6 +360,7 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::Respond(_)
         | ShardOp::Release(_)
         | ShardOp::PatchProfile { .. }
+        | ShardOp::PatchProfiles(_)
         | ShardOp::Hold(_)
         | ShardOp::Past(_)
         | ShardOp::Event(_) => true,
@@ -413,7 +413,7 @@ fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Re
         return Err(Refusal::ProfileTooLarge);
     }
     let mut names = Names::of(draft.reader(), &put.tenant);
-    let attributes = put.attributes.as_ref().map(|attributes| names.sort(attributes)).transpose()?;
+    let attributes = put.attributes.as_ref().map(|attributes| names.pack(attributes)).transpose()?;
     let segments = put.segments.as_ref().map(|segments| names.add_segments(Vec::new(), segments));
     let id = ProfileId { tenant: put.tenant.clone(), customer: put.customer.clone() };
     let mut profile = draft.open_active(&id)?;
@@ -425,10 +425,10 @@ fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Re
     if let Some(segments) = segments.transpose()? {
         profile.segments = segments;
     }
-    if profile.value_weight() > VALUE_BYTES_PER_PROFILE {
+    if profile.value_weight(names.words()) > VALUE_BYTES_PER_PROFILE {
         return Err(Refusal::ProfileTooLarge);
     }
-    draft.writes.names = names.fresh();
+    draft.writes.texts = names.fresh();
     draft.store_profile(id, profile);
     Ok(())
 }
@@ -438,7 +438,7 @@ fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<(),
         return Err(Refusal::ProfileTooLarge);
     }
     let mut names = Names::of(draft.reader(), &put.tenant);
-    let columns = names.sort(&put.columns)?;
+    let columns = names.pack(&put.columns)?;
     let id = ProfileId { tenant: put.tenant.clone(), customer: put.customer.clone() };
     let mut profile = draft.open_active(&id)?;
     match profile.rows.binary_search_by_key(&put.schema, |(schema, _)| *schema) {
@@ -447,116 +447,10 @@ fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<(),
         Err(_) if profile.rows.len() >= ROWS_PER_PROFILE => return Err(Refusal::ProfileTooLarge),
         Err(index) => profile.rows.insert(index, (put.schema, columns)),
     }
-    if profile.value_weight() > VALUE_BYTES_PER_PROFILE {
+    if profile.value_weight(names.words()) > VALUE_BYTES_PER_PROFILE {
         return Err(Refusal::ProfileTooLarge);
     }
-    draft.writes.names = names.fresh();
+    draft.writes.texts = names.fresh();
     draft.store_profile(id, profile);
     Ok(())
-}
-
-/// Resolves names to symbols for one command, and predicts the symbols that new names will get.
-pub(crate) struct Names<'a> {
-    tenant: TenantId,
-    known: Option<&'a Symbols>,
-    fresh: BTreeMap<Arc<str>, Symbol>,
-    last_fresh: Option<Symbol>,
-}
-
-impl<'a> Names<'a> {
-    pub(crate) fn of<L: StateReader>(reader: &'a L, tenant: &TenantId) -> Self {
-        Names {
-            tenant: tenant.clone(),
-            known: reader.symbols(tenant).map(Arc::as_ref),
-            fresh: BTreeMap::new(),
-            last_fresh: None,
-        }
-    }
-
-    /// Returns the symbol of a name that is stored already.
-    pub(crate) fn find(&self, name: &str) -> Option<Symbol> {
-        self.known?.find(name)
-    }
-
-    /// Returns the name of a symbol that is stored already.
-    pub(crate) fn name(&self, symbol: Symbol) -> &'a str {
-        self.known.map_or("", |known| known.name(symbol))
-    }
-
-    /// Adds `names` to `segments`, skipping duplicates that differ only in case, and returns the sorted list.
-    pub(crate) fn add_segments(
-        &mut self,
-        mut segments: Vec<Symbol>,
-        names: &[String],
-    ) -> Result<Box<[Symbol]>, Refusal> {
-        let mut seen: BTreeSet<_> = segments.iter().map(|symbol| fold_case(self.name(*symbol))).collect();
-        for name in names.iter().filter(|name| seen.insert(fold_case(name))) {
-            segments.push(self.symbol(name)?);
-        }
-        segments.sort_unstable();
-        Ok(segments.into())
-    }
-
-    /// Like [`Names::symbol`]. It is faster if the name was first stored right after the name of `previous`, as is usual for
-    /// the columns of a table.
-    pub(crate) fn symbol_after(&mut self, previous: Option<Symbol>, name: &str) -> Result<Symbol, Refusal> {
-        let guess = previous.map_or(0, |previous| previous.0 + 1);
-        let known = self.known.and_then(|known| known.names().get(guess as usize));
-        if known.is_some_and(|known| !name.is_empty() && **known == *name) {
-            Ok(Symbol(guess))
-        } else {
-            self.symbol(name)
-        }
-    }
-
-    pub(crate) fn symbol(&mut self, name: &str) -> Result<Symbol, Refusal> {
-        if let Some(symbol) = self.find(name).or_else(|| self.fresh.get(name).copied()) {
-            return Ok(symbol);
-        }
-        if name.is_empty() {
-            return Err(Refusal::Malformed("the name of an attribute, segment or field must not be empty".to_owned()));
-        }
-        let symbol = self.known.map_or(Symbol(self.fresh.len() as u32), |known| known.next_after(self.last_fresh));
-        if symbol.0 as usize >= NAMES_PER_TENANT {
-            return Err(Refusal::QuotaExceeded(ShardTable::Names));
-        }
-        self.fresh.insert(name.into(), symbol);
-        self.last_fresh = Some(symbol);
-        Ok(symbol)
-    }
-
-    /// Returns the values sorted by symbol. If a name occurs twice, its last value wins.
-    pub(crate) fn sort(&mut self, named: &[(String, Value)]) -> Result<Values, Refusal> {
-        named.iter().map(|(name, value)| Ok((self.symbol(name)?, value.clone()))).collect()
-    }
-
-    /// Refuses a profile whose attributes or segments exceed [`ATTRIBUTE_BYTES`].
-    pub(crate) fn check_bytes(&self, profile: &Profile) -> Result<(), Refusal> {
-        if self.bytes(profile).iter().all(|bytes| *bytes <= ATTRIBUTE_BYTES) {
-            Ok(())
-        } else {
-            Err(Refusal::ProfileTooLarge)
-        }
-    }
-
-    /// Returns the bytes of a profile's attributes and of its segments. They are measured with their names, as
-    /// [`are_values_storable`] measures a request. Symbols would not do, because their sizes differ between shards.
-    fn bytes(&self, profile: &Profile) -> [usize; 2] {
-        let name_bytes = |symbol: Symbol| {
-            let known =
-                self.known.and_then(|known| known.names().get(symbol.0 as usize)).filter(|name| !name.is_empty());
-            let fresh = || self.fresh.iter().find(|(_, fresh)| **fresh == symbol).map(|(name, _)| name);
-            known.or_else(fresh).map_or(0, encoded_len)
-        };
-        let Profile { attributes, segments, .. } = profile;
-        let of_attributes: usize =
-            attributes.iter().map(|(symbol, value)| name_bytes(symbol) + value.encoded_len()).sum();
-        let of_segments: usize = segments.iter().copied().map(name_bytes).sum();
-        [encoded_len(&attributes.len()) + of_attributes, encoded_len(&segments.len()) + of_segments]
-    }
-
-    pub(crate) fn fresh(self) -> Option<(TenantId, Vec<Arc<str>>)> {
-        let by_symbol: BTreeMap<_, _> = self.fresh.into_iter().map(|(name, symbol)| (symbol, name)).collect();
-        (!by_symbol.is_empty()).then(|| (self.tenant, by_symbol.into_values().collect()))
-    }
 }

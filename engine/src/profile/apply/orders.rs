@@ -417,7 +417,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Removes an order's outcomes, and returns the order without facts. Booking it gives back all that it has counted.
     fn withdraw_order(&mut self, id: &ProfileId, profile: &mut Profile, order: OrderFacts) -> OrderFacts {
         let is_own = |outcome: &OutcomeFact| outcome.order == NonZeroU64::new(order.hash);
-        while let Some(index) = profile.offer_facts().outcomes().iter().position(is_own) {
+        while let Some(index) = profile.offer_facts().outcomes().position(is_own) {
             self.remove_outcome(id, profile, index);
         }
         OrderFacts { id: order.id, hash: order.hash, units: order.units, ..OrderFacts::default() }

@@ -111,7 +111,7 @@ impl<L: StateReader> Draft<'_, L> {
             profile.confirm_decisions_impression(respond, now);
         } else if !repeat && respond.holdouts.is_some() {
             let fact = respond.implying_fact(self.origin(), now);
-            profile.interactions.get_or_insert_default().offers.change_withheld(|list| list.push(fact));
+            profile.interactions.get_or_insert_default().offers.withheld.push(fact);
         }
 
         if respond.withheld || answer.repeat {
@@ -240,7 +240,7 @@ impl<L: StateReader> Draft<'_, L> {
             && respond.evidence
             && self.may_count(id, respond.provenance, day)
             && facts.has_no_evidence(respond.offer, day);
-        let Some(proposition) = facts.proposition_mut(respond.offer, named) else { return };
+        let Some(before) = facts.proposition(respond.offer, named).map(|known| known.evidence) else { return };
 
         let mut observe = |shown, positive| {
             let Respond { offer, category, .. } = *respond;
@@ -251,13 +251,13 @@ impl<L: StateReader> Draft<'_, L> {
         };
 
         if is_evidence {
-            proposition.evidence = Evidence::Impression;
+            facts.note_evidence(respond.offer, named, Evidence::Impression);
             observe(true, false);
         }
 
         let is_success = respond.sentiment == Sentiment::Positive && respond.outcome != IMPRESSION;
-        if is_success && proposition.evidence == Evidence::Impression {
-            proposition.evidence = Evidence::Success;
+        if is_success && (is_evidence || before == Evidence::Impression) {
+            facts.note_evidence(respond.offer, named, Evidence::Success);
             observe(false, true);
         }
     }
@@ -355,9 +355,8 @@ impl<L: StateReader> Draft<'_, L> {
                 continue;
             }
 
-            let mut lapsed = profile.interactions.iter().flat_map(|interactions| &interactions.lapsed);
-            charge.is_late |=
-                lapsed.any(|lapsed| Some((lapsed.decision, lapsed.rank)) == proposition && lapsed.cap == unit.cap);
+            let history = profile.interactions.get_or_insert_default();
+            charge.is_late |= proposition.is_some_and(|own| history.lapsed_caps(own).any(|cap| cap == unit.cap));
 
             let is_used = self.use_unit(profile, unit);
             charge.is_over_cap |= !is_used;
@@ -470,10 +469,10 @@ impl Profile {
         let is_meant = |known: &OutcomeFact| {
             known.awaits_value && known.shown.offer == view.offer && known.proposition() == view.proposition
         };
-        let Some(index) = facts.outcomes().iter().position(is_meant) else { return };
+        let Some(index) = facts.outcomes().position(is_meant) else { return };
 
         let implied = facts.outcomes()[index].shown;
-        facts.change_outcomes(|list| list[index].awaits_value = false);
+        facts.outcomes.update(index, |outcome| outcome.awaits_value = false);
 
         let counted = view.metrics.feeds.iter().filter(|feed| feed.trigger != Trigger::Itself);
         self.confirm_impression(implied, &Vec::from_iter(counted.cloned()), view, now);

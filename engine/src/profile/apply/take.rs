@@ -454,12 +454,8 @@ impl<L: StateReader> Draft<'_, L> {
 
         let offer = shown.offer;
         let day = Day::of(self.now());
-        if shown.evidence
-            && self.may_count(id, take.provenance, day)
-            && facts.has_no_evidence(offer, day)
-            && let Some(proposition) = facts.proposition_mut(offer, proposition)
-        {
-            proposition.evidence = Evidence::Impression;
+        if shown.evidence && self.may_count(id, take.provenance, day) && facts.has_no_evidence(offer, day) {
+            facts.note_evidence(offer, proposition, Evidence::Impression);
             let category = shown.category;
             let feature_bins = take.feature_bins.clone();
             let source = take.provenance.source();

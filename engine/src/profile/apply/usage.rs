@@ -7,7 +7,7 @@ use crate::limits::{
     VISITOR_BYTES_STEP,
 };
 use crate::model::settings::quotas::{Quotas, ShardTable};
-use crate::profile::apply::draft::Draft;
+use crate::profile::apply::draft::{Draft, Writes};
 use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::patch::SetPatch;
@@ -18,6 +18,7 @@ use crate::profile::slots::SLOTS;
 use crate::profile::state::Profile;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::View;
+use crate::profile::store::usage::Usage;
 use crate::time::Timestamp;
 
 /// The bytes that a decision without an API key needs for its outcomes. A new profile with three impressions takes
@@ -42,7 +43,7 @@ fn lengths(profile: &Profile, priority: Priority, names: &Names<'_>) -> [(usize,
         (profile.segments.len(), SEGMENTS_PER_PROFILE),
         (attribute_bytes, ATTRIBUTE_BYTES),
         (segment_bytes, ATTRIBUTE_BYTES),
-        (if has_values { profile.value_weight() } else { 0 }, VALUE_BYTES_PER_PROFILE),
+        (if has_values { profile.value_weight(names.words()) } else { 0 }, VALUE_BYTES_PER_PROFILE),
     ]
 }
 
@@ -108,6 +109,7 @@ impl ShardOp {
         match self {
             ShardOp::PutProfile(put) => Some((&put.tenant, Priority::Data)),
             ShardOp::PutRow(put) => Some((&put.tenant, Priority::Data)),
+            ShardOp::PatchProfiles(table) => Some((&table.tenant, Priority::Data)),
             ShardOp::Past(past) => Some((&past.tenant, Priority::Data)),
             ShardOp::Codes(update) => update.added.map(|_| (&update.tenant, Priority::Data)),
             ShardOp::PatchProfile { tenant, patch, .. } => {
@@ -190,10 +192,15 @@ impl Allowance<'_> {
         let priority = if has_key && is_refund && is_known() { Priority::OptOut } else { priority };
         let before = reader.usage(tenant);
         let limit = |table| self.limit(table, priority, has_key);
-        let names = writes.names.as_ref().map(|(_, fresh)| before[Names] + fresh.len() as u64);
+        let names = writes.texts.as_deref().map(|(_, fresh)| fresh.names.len() as u64).filter(|count| *count > 0);
+        let names = names.map(|count| before[Names] + count);
         if names.is_some_and(|names| names > self.limit(Names, Priority::Data, has_key)) {
             return Err(Refusal::QuotaExceeded(Names));
         }
+        if matches!(op, ShardOp::PatchProfiles(_)) {
+            return self.check_table(before, writes).map(|()| None);
+        }
+
         let refusing = || ShardTable::ALL.iter().copied().filter(|table| !table.evicts());
         let is_plain = has_key && writes.profiles.iter().all(|(_, profile)| profile.visitor.is_none());
         if is_plain && self.pressure < Pressure::Low && refusing().all(|table| before[table] < limit(table)) {
@@ -280,6 +287,16 @@ impl Allowance<'_> {
         Ok((drops_key || !visitors.is_empty()).then_some(Evictions { visitors, keeps_keys }))
     }
 
+    /// Refuses a table of profiles that comes near a quota, where each row must be judged by itself.
+    /// It counts every row as a new profile, which is an upper bound.
+    fn check_table(&self, mut usage: Usage, writes: &Writes) -> Result<(), Refusal> {
+        writes.profiles.iter().for_each(|(id, profile)| usage.replace(&id.customer.0, None, profile));
+
+        let tables = [ShardTable::Profiles, ShardTable::ProfileBytes];
+        let has_room = self.pressure < Pressure::Low && tables.iter().all(|table| usage[*table] < self.share(*table));
+        if has_room { Ok(()) } else { Err(Refusal::NeedsSingleRows) }
+    }
+
     /// Returns true if there is room for the idempotency keys of outcomes from web pages. Without those keys, an
     /// evicted visitor's retry looks like a new outcome.
     pub fn has_room_for_site_keys(&self, reader: View<'_>, tenant: &TenantId) -> bool {
@@ -359,7 +376,7 @@ fn check_half_of_profile(
     let stored = draft.reader().profile(id);
     let old = stored.as_deref();
     let mut names = Names::of(draft.reader(), &id.tenant);
-    for fresh in draft.writes.names.iter().flat_map(|(_, fresh)| fresh) {
+    for fresh in draft.writes.texts.iter().flat_map(|texts| &texts.1.names) {
         names.symbol(fresh)?;
     }
     let before = |part: usize| old.map_or(0, |old| lengths(old, priority, &names)[part].0);

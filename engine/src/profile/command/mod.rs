@@ -10,6 +10,7 @@ pub mod patch;
 pub mod planning;
 pub mod redemption;
 pub mod summary;
+pub mod table;
 pub mod trust;
 
 use std::sync::Arc;
@@ -33,6 +34,7 @@ use crate::profile::command::handover::HandoverStep;
 use crate::profile::command::past::PastRecords;
 use crate::profile::command::patch::ProfilePatch;
 use crate::profile::command::redemption::{CodeUpdate, Hold};
+use crate::profile::command::table::ProfileTable;
 use crate::profile::command::trust::Caller;
 use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::Order;
@@ -173,6 +175,8 @@ pub enum ShardOp {
     Codes(Box<CodeUpdate>),
     /// Note the slot of the profile that a call under a merged id goes to. `None` removes the note.
     Forward(Box<Forward>, Option<Slot>),
+    /// Change the attributes and segments of many customers: of all of them, or of none.
+    PatchProfiles(Arc<ProfileTable>),
 }
 
 impl ShardOp {
@@ -182,7 +186,9 @@ impl ShardOp {
     /// Decisions, outcomes, events and holds return true: the leader plans them again from their request.
     pub fn is_repeatable(&self) -> bool {
         match self {
-            ShardOp::PutProfile(_) | ShardOp::PutRow(_) | ShardOp::DeleteProfile { .. } => false,
+            ShardOp::PutProfile(_) | ShardOp::PutRow(_) | ShardOp::DeleteProfile { .. } | ShardOp::PatchProfiles(_) => {
+                false
+            }
             ShardOp::PatchProfile { patch, .. } => patch.idempotency.is_some(),
             ShardOp::Merge(merge) => {
                 !matches!(merge.step, MergeStep::Expect { .. } | MergeStep::Unlink | MergeStep::Suppress { .. })
@@ -216,7 +222,7 @@ impl ShardOp {
         )
     }
 
-    /// Returns the slot of the customer that the operation is about; `None` for an operation on the whole shard.
+    /// Returns the slot of the customer that the operation is about; `None` for an operation on several, or on the whole shard.
     pub fn slot(&self, key: &SlotKey) -> Option<Slot> {
         if let ShardOp::ListErasure { digest, .. } = self {
             return Some(Slot::of(*digest));
@@ -241,7 +247,8 @@ impl ShardOp {
             ShardOp::DeleteProfile { tenant, customer, .. }
             | ShardOp::PatchProfile { tenant, customer, .. }
             | ShardOp::TrimHistory { tenant, customer, .. } => (tenant, customer),
-            ShardOp::ListErasure { .. }
+            ShardOp::PatchProfiles(_)
+            | ShardOp::ListErasure { .. }
             | ShardOp::Tick
             | ShardOp::Lapse(_)
             | ShardOp::Fence(_)

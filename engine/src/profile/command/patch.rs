@@ -10,7 +10,7 @@ use crate::limits::{ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE};
 use crate::profile::command::Idempotency;
 use crate::profile::packed::values::PackedValue;
 use crate::time::Timestamp;
-use crate::value::{Members, Scalar, Value};
+use crate::value::{Members, Value};
 
 /// A partial update of one profile. Applying a patch twice has the same effect as applying it once.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -44,11 +44,6 @@ impl PackedValues {
     /// Packs the members of an object.
     pub fn of_members(members: &Members) -> Self {
         PackedValues(if members.is_empty() { Vec::new() } else { codec::encode(members) })
-    }
-
-    /// Packs pairs of name and scalar.
-    pub fn of_scalars(scalars: &[(&str, Scalar<'_>)]) -> Self {
-        PackedValues(if scalars.is_empty() { Vec::new() } else { codec::encode(&scalars) })
     }
 
     /// Returns true if the values have more bytes than a profile's attributes may have.

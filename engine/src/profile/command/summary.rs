@@ -183,7 +183,7 @@ impl<'a> Exported<'a> {
             found: Reconciliation::default(),
         };
 
-        let recent = history.offers.outcomes().iter().chain(history.offers.withheld());
+        let recent = history.offers.all_outcomes();
         for (feed, _) in history.receipts.occurrences().chain(recent.flat_map(OutcomeFact::occurrences)) {
             exported.unsettled.entry((feed.metric, feed.generation, feed.group)).or_default().push(feed.number);
         }

@@ -4,7 +4,7 @@
 //! [`event_log`], and its recent propositions and outcomes in [`offer_facts`].
 //! Two pure functions read them: [`contribution`] says what the facts of an order count,
 //! and `attribution` joins outcomes to propositions. Counters and links are a cache of that, which `apply/booking.rs`
-//! and `apply/linking.rs` keep up to date.
+//! and `apply/linking/` keep up to date.
 
 pub(crate) mod attribution;
 pub mod contribution;

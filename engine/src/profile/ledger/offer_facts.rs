@@ -18,6 +18,7 @@ use crate::keys::{CapKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey}
 use crate::limits::UNJOINED_PROPOSITIONS_PER_PROFILE;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, DecisionId, Holdouts, TakeAccount};
+use crate::profile::packed::fact_list::{Fact, FactList, Marks, Summary};
 use crate::profile::packed::runs;
 use crate::profile::records::{Dimensions, Inherited, Origin, Uncounted};
 use crate::profile::state::Exposure;
@@ -133,23 +134,27 @@ pub(crate) struct Booked {
     pub(crate) is_in_profile: bool,
 }
 
-/// The propositions and outcomes of a profile, each oldest first. A clone shares the outcomes.
+/// The propositions and outcomes of a profile, each oldest first. A clone is O(1).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OfferFacts {
-    propositions: Vec<PropositionFact>,
-    outcomes: SharedOutcomes,
+    propositions: FactList<PropositionFact>,
+    pub(crate) outcomes: FactList<OutcomeFact>,
     /// The withheld outcomes that count if a merge shows that the customer had met their offer.
-    withheld: SharedOutcomes,
+    pub(crate) withheld: FactList<OutcomeFact>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq)]
-struct SharedOutcomes(Option<Arc<Outcomes>>);
+impl Fact for PropositionFact {
+    fn summary(&self) -> Summary {
+        Summary { marks: Marks::of(self.shown.offer, self.decision), due: self.until, bytes: size_of::<Self>() }
+    }
+}
 
-#[derive(Clone, Debug, PartialEq)]
-struct Outcomes {
-    list: Vec<OutcomeFact>,
-    bytes: usize,
-    due: Timestamp,
+impl Fact for OutcomeFact {
+    fn summary(&self) -> Summary {
+        // A linked outcome expires with its proposition.
+        let due = if self.rank == 0 { self.until } else { Timestamp::FOREVER };
+        Summary { marks: Marks::of_offer(self.shown.offer), due, bytes: self.weight() }
+    }
 }
 
 impl PropositionFact {
@@ -262,35 +267,36 @@ impl OutcomeFact {
 
 impl OfferFacts {
     pub(crate) const EMPTY: OfferFacts =
-        OfferFacts { propositions: Vec::new(), outcomes: SharedOutcomes(None), withheld: SharedOutcomes(None) };
+        OfferFacts { propositions: FactList::EMPTY, outcomes: FactList::EMPTY, withheld: FactList::EMPTY };
 
     /// Returns the propositions, oldest first.
-    pub fn propositions(&self) -> &[PropositionFact] {
+    pub fn propositions(&self) -> &FactList<PropositionFact> {
         &self.propositions
     }
 
     /// Returns the outcomes, oldest first.
-    pub fn outcomes(&self) -> &[OutcomeFact] {
-        self.outcomes.list()
+    pub fn outcomes(&self) -> &FactList<OutcomeFact> {
+        &self.outcomes
     }
 
-    /// Returns the withheld outcomes that a merge can count.
-    pub(crate) fn withheld(&self) -> &[OutcomeFact] {
-        self.withheld.list()
+    /// Returns the outcomes, and then the withheld outcomes.
+    pub(crate) fn all_outcomes(&self) -> impl Iterator<Item = &OutcomeFact> {
+        self.outcomes.iter().chain(self.withheld.iter())
     }
 
-    /// Changes the withheld outcomes. O(withheld outcomes).
-    pub(crate) fn change_withheld(&mut self, change: impl FnOnce(&mut Vec<OutcomeFact>)) {
-        self.withheld.change(change);
-    }
-
-    /// Returns true if the profile has a proposition of this decision. O(propositions).
+    /// Returns true if the profile has a proposition of this decision.
     pub fn has_decision(&self, decision: DecisionId) -> bool {
-        self.propositions.iter().rev().any(|proposition| proposition.decision == decision)
+        self.propositions.candidates(Marks::of_decision(decision)).rev().any(|(_, known)| known.decision == decision)
+    }
+
+    /// Returns a proposition with its index.
+    fn find(&self, offer: OfferKey, id: PropositionId) -> Option<(usize, &PropositionFact)> {
+        let mut candidates = self.propositions.candidates(Marks::of(offer, id.0));
+        candidates.rfind(|(_, known)| known.id() == id && known.shown.offer == offer)
     }
 
     pub(crate) fn proposition(&self, offer: OfferKey, id: PropositionId) -> Option<&PropositionFact> {
-        self.propositions.iter().rfind(|known| known.id() == id && known.shown.offer == offer)
+        self.find(offer, id).map(|(_, proposition)| proposition)
     }
 
     /// Returns the place of a proposition; `None` if there is none.
@@ -298,13 +304,27 @@ impl OfferFacts {
         Some(self.proposition(offer, id?)?.shown.into())
     }
 
-    pub(crate) fn proposition_mut(&mut self, offer: OfferKey, id: PropositionId) -> Option<&mut PropositionFact> {
-        self.propositions.iter_mut().rfind(|known| known.id() == id && known.shown.offer == offer)
+    /// Records which outcomes of a proposition learning has counted.
+    pub(crate) fn note_evidence(&mut self, offer: OfferKey, id: PropositionId, evidence: Evidence) {
+        if let Some((index, _)) = self.find(offer, id) {
+            self.propositions.update(index, |proposition| proposition.evidence = evidence);
+        }
+    }
+
+    /// Returns the propositions of one offer, oldest first.
+    pub(crate) fn propositions_of(&self, offer: OfferKey) -> impl Iterator<Item = &PropositionFact> {
+        let candidates = self.propositions.candidates(Marks::of_offer(offer)).map(|(_, known)| known);
+        candidates.filter(move |known| known.shown.offer == offer)
+    }
+
+    /// Returns the outcomes of one offer, oldest first, each with its index.
+    pub(crate) fn indexed_outcomes_of(&self, offer: OfferKey) -> impl Iterator<Item = (usize, &OutcomeFact)> {
+        self.outcomes.candidates(Marks::of_offer(offer)).filter(move |(_, known)| known.shown.offer == offer)
     }
 
     /// Returns the outcomes of one offer, oldest first.
     pub(crate) fn outcomes_of(&self, offer: OfferKey) -> impl Iterator<Item = &OutcomeFact> {
-        self.outcomes().iter().filter(move |outcome| outcome.shown.offer == offer)
+        self.indexed_outcomes_of(offer).map(|(_, outcome)| outcome)
     }
 
     /// Returns true if the order with this hash still has an outcome of the offer.
@@ -314,7 +334,7 @@ impl OfferFacts {
 
     /// Returns the propositions of an offer from one day.
     pub(crate) fn propositions_on(&self, offer: OfferKey, day: Day) -> impl Iterator<Item = &PropositionFact> {
-        self.propositions.iter().filter(move |known| known.shown.offer == offer && Day::of(known.shown.at()) == day)
+        self.propositions_of(offer).filter(move |known| Day::of(known.shown.at()) == day)
     }
 
     /// Returns true if learning has counted no proposition of the offer from this day.
@@ -323,16 +343,9 @@ impl OfferFacts {
     }
 
     /// Adds the propositions of a decision that is made now, after all known facts.
-    pub(crate) fn add_decision(
-        &mut self,
-        propositions: impl ExactSizeIterator<Item = PropositionFact>,
-        now: Timestamp,
-    ) {
-        let last = self.outcomes().last().filter(|last| last.shown.at() == now);
+    pub(crate) fn add_decision(&mut self, propositions: impl Iterator<Item = PropositionFact>, now: Timestamp) {
+        let last = self.outcomes.last().filter(|last| last.shown.at() == now);
         let sequence = last.map_or(0, |last| last.sequence.saturating_add(1));
-
-        // A stored profile has no spare capacity. Growing to the exact size saves a second copy when it is stored.
-        self.propositions.reserve_exact(propositions.len());
         self.propositions.extend(propositions.map(|proposition| PropositionFact { sequence, ..proposition }));
     }
 
@@ -346,54 +359,54 @@ impl OfferFacts {
 
     /// Adds an outcome after all known facts of its millisecond. Returns its index.
     pub(crate) fn add_outcome(&mut self, outcome: OutcomeFact) -> usize {
-        if let Some(named) = outcome.proposition().and_then(|id| self.proposition_mut(outcome.shown.offer, id)) {
-            named.is_joined = true;
+        if let Some((index, _)) = outcome.proposition().and_then(|id| self.find(outcome.shown.offer, id)) {
+            self.propositions.update(index, |named| named.is_joined = true);
         }
 
         let at = outcome.shown.at();
-        let earlier = &self.propositions[..self.propositions.partition_point(|known| known.shown.at() <= at)];
-        let last = earlier.last().filter(|last| last.shown.at() == at);
+        let earlier = self.propositions.partition_point(|known| known.shown.at() <= at);
+        let last = earlier.checked_sub(1).map(|last| &self.propositions[last]).filter(|last| last.shown.at() == at);
         let sequence = last.map_or(0, |last| last.sequence);
 
-        let place = self.outcomes().partition_point(|known| known.moment() <= (at, sequence));
-        self.change_outcomes(|list| list.insert(place, OutcomeFact { sequence, ..outcome }));
+        let place = self.outcomes.partition_point(|known| known.moment() <= (at, sequence));
+        self.outcomes.insert(place, OutcomeFact { sequence, ..outcome });
         place
-    }
-
-    /// Changes the outcomes, which `change` must leave oldest first. O(outcomes).
-    pub(crate) fn change_outcomes(&mut self, change: impl FnOnce(&mut Vec<OutcomeFact>)) {
-        self.outcomes.change(change);
     }
 
     /// Marks the offer's propositions for which `is_joined` returns true.
     pub(crate) fn mark_joined(&mut self, offer: OfferKey, is_joined: impl Fn(PropositionId) -> bool) {
-        for proposition in self.propositions.iter_mut().filter(|known| known.shown.offer == offer) {
-            proposition.is_joined |= is_joined(proposition.id());
-        }
+        let candidates = self.propositions.candidates(Marks::of_offer(offer));
+        let joined =
+            candidates.filter(|(_, known)| known.shown.offer == offer && !known.is_joined && is_joined(known.id()));
+        let changes = joined.map(|(index, known)| (index, Some(PropositionFact { is_joined: true, ..*known })));
+        self.propositions.replace(changes.collect());
     }
 
-    /// Ends the wait for the impressions of the propositions for which `is_released` returns true.
-    pub(crate) fn release(&mut self, is_released: impl Fn(PropositionId) -> bool) {
-        for proposition in self.propositions.iter_mut().filter(|known| is_released(known.id())) {
-            proposition.pending_seconds = 0;
-        }
+    /// Ends the wait for the impressions of a decision's propositions whose ranks `is_released` selects.
+    pub(crate) fn release(&mut self, decision: DecisionId, is_released: impl Fn(u16) -> bool) {
+        let candidates = self.propositions.candidates(Marks::of_decision(decision));
+        let released = candidates.filter(|(_, known)| known.decision == decision && is_released(known.rank));
+        let changes = released.map(|(index, known)| (index, Some(PropositionFact { pending_seconds: 0, ..*known })));
+        self.propositions.replace(changes.collect());
     }
 
     /// Adds the facts of another profile. The caller must attribute the outcomes again.
-    pub(crate) fn take_in(&mut self, other: OfferFacts) {
-        self.change_outcomes(|list| {
-            list.extend_from_slice(other.outcomes());
+    pub(crate) fn take_in(&mut self, other: &OfferFacts) {
+        self.outcomes.rewrite(|list| {
+            list.extend(other.outcomes.iter().cloned());
             list.sort_dyn_by_key(OutcomeFact::moment);
         });
 
-        self.change_withheld(|list| list.extend_from_slice(other.withheld()));
-        self.propositions.extend(other.propositions);
-        self.propositions.sort_dyn_by_key(PropositionFact::moment);
+        self.withheld.extend(other.withheld.iter().cloned());
+        self.propositions.rewrite(|list| {
+            list.extend(other.propositions.iter());
+            list.sort_dyn_by_key(PropositionFact::moment);
+        });
     }
 
     /// Moves the outcomes of each order to the time that `time_of` returns for the order's hash, if that is earlier.
     pub(crate) fn date_orders(&mut self, time_of: impl Fn(u64) -> Option<Timestamp>) {
-        self.change_outcomes(|list| {
+        self.outcomes.rewrite(|list| {
             for outcome in list.iter_mut() {
                 if let Some(at) = outcome.order.and_then(|order| time_of(order.get())) {
                     outcome.shown = outcome.shown.moved_to(at.min(outcome.shown.at()));
@@ -403,10 +416,13 @@ impl OfferFacts {
         });
     }
 
-    /// Returns the time at which the next fact expires. O(propositions).
+    fn summaries(&self) -> [Summary; 3] {
+        [self.propositions.summary(), self.outcomes.summary(), self.withheld.summary()]
+    }
+
+    /// Returns the time at which the next fact expires; `None` if there are no facts. O(1).
     pub(crate) fn due(&self) -> Option<Timestamp> {
-        let of_outcomes = self.outcomes.0.iter().chain(&self.withheld.0).map(|outcomes| outcomes.due);
-        self.propositions.iter().map(|proposition| proposition.until).chain(of_outcomes).min()
+        self.summaries().into_iter().filter(|summary| summary.bytes > 0).map(|summary| summary.due).min()
     }
 
     /// Drops the facts whose outcome window has ended. Returns the outcomes among them; `None` if no fact was due.
@@ -414,24 +430,17 @@ impl OfferFacts {
         self.due().filter(|due| *due <= now)?;
 
         let mut gone = self.drop_propositions(|proposition| proposition.until <= now);
-        self.change_outcomes(|list| {
-            gone.extend(list.extract_if(.., |outcome| outcome.rank == 0 && outcome.until <= now))
-        });
-        self.change_withheld(|list| gone.extend(list.extract_if(.., |outcome| outcome.until <= now)));
+        gone.extend(self.outcomes.extract(|outcome| outcome.rank == 0 && outcome.until <= now));
+        gone.extend(self.withheld.extract(|outcome| outcome.until <= now));
         Some(gone)
     }
 
     /// Drops propositions together with their outcomes, which leaves the attribution of all other outcomes unchanged.
     /// Returns those outcomes.
-    fn drop_propositions(&mut self, mut goes: impl FnMut(&PropositionFact) -> bool) -> Vec<OutcomeFact> {
-        let gone = self.propositions.extract_if(.., |proposition| goes(proposition));
+    fn drop_propositions(&mut self, goes: impl Fn(&PropositionFact) -> bool) -> Vec<OutcomeFact> {
+        let gone = self.propositions.extract(goes).into_iter();
         let joined: BTreeSet<_> = gone.filter(|gone| gone.is_joined).map(|gone| Some(gone.id())).collect();
-
-        let mut outcomes = Vec::new();
-        if !joined.is_empty() {
-            self.change_outcomes(|list| outcomes.extend(list.extract_if(.., |of| joined.contains(&of.proposition()))));
-        }
-        outcomes
+        if joined.is_empty() { Vec::new() } else { self.outcomes.extract(|of| joined.contains(&of.proposition())) }
     }
 
     /// Drops old propositions without an outcome, if there are many. Returns true if it has dropped any.
@@ -457,43 +466,9 @@ impl OfferFacts {
         self.propositions.len() < before
     }
 
-    fn outcome_bytes(&self) -> usize {
-        self.outcomes.0.iter().chain(&self.withheld.0).map(|outcomes| outcomes.bytes).sum()
-    }
-
     /// Returns the size of the facts in memory, in bytes. O(1).
     pub(crate) fn weight(&self) -> usize {
-        size_of_val(self.propositions.as_slice()) + self.outcome_bytes()
-    }
-
-    pub(crate) fn shrink_to_fit(&mut self) {
-        self.propositions.shrink_to_fit();
-    }
-}
-
-impl SharedOutcomes {
-    fn list(&self) -> &[OutcomeFact] {
-        self.0.as_ref().map_or(&[], |outcomes| &outcomes.list)
-    }
-
-    fn change(&mut self, change: impl FnOnce(&mut Vec<OutcomeFact>)) {
-        let mut list = self.0.take().map(|outcomes| Arc::unwrap_or_clone(outcomes).list).unwrap_or_default();
-        change(&mut list);
-        *self = SharedOutcomes::new(list);
-    }
-
-    fn new(mut list: Vec<OutcomeFact>) -> Self {
-        if list.is_empty() {
-            return SharedOutcomes(None);
-        }
-
-        // A linked outcome expires with its proposition.
-        let unlinked = list.iter().filter(|outcome| outcome.rank == 0);
-        let due = unlinked.map(|outcome| outcome.until).min().unwrap_or(Timestamp::FOREVER);
-        let bytes = list.iter().map(OutcomeFact::weight).sum();
-
-        list.shrink_to_fit();
-        SharedOutcomes(Some(Arc::new(Outcomes { list, bytes, due })))
+        self.summaries().into_iter().map(|summary| summary.bytes).sum()
     }
 }
 
@@ -510,7 +485,7 @@ impl Encode for OfferFacts {
             let own = (rank, shown.offer, shown.creative, shown.category(), is_joined, evidence);
             ((decision, place, until, pending_seconds, sequence), own)
         };
-        runs::encode(&self.propositions, split, encoder)?;
+        runs::encode(self.propositions.len(), self.propositions.iter(), split, encoder)?;
         self.outcomes.encode(encoder)?;
         self.withheld.encode(encoder)
     }
@@ -525,21 +500,8 @@ impl<C> Decode<C> for OfferFacts {
             shown.creative = creative;
             PropositionFact { decision, rank, shown, until, pending_seconds, sequence, is_joined, evidence }
         };
-        let propositions = runs::decode(join, decoder)?;
+        let propositions = runs::decode(join, decoder)?.into();
         Ok(OfferFacts { propositions, outcomes: Decode::decode(decoder)?, withheld: Decode::decode(decoder)? })
     }
 }
 bincode::impl_borrow_decode!(OfferFacts);
-
-impl Encode for SharedOutcomes {
-    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        self.list().encode(encoder)
-    }
-}
-
-impl<C> Decode<C> for SharedOutcomes {
-    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        Ok(SharedOutcomes::new(Vec::decode(decoder)?))
-    }
-}
-bincode::impl_borrow_decode!(SharedOutcomes);

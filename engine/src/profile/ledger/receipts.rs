@@ -1,7 +1,7 @@
 //! The receipts of imported records. A receipt recognizes a repeated line, and says how to undo what the line has added.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
@@ -11,6 +11,7 @@ use crate::collections::SortDyn;
 use crate::keys::{CapKey, MetricKey, Micros};
 use crate::profile::command::past::Total;
 use crate::profile::ledger::readings::{Export, Readings};
+use crate::profile::packed::derived::Derived;
 use crate::profile::packed::impressions::Impressions;
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{Exposure, OutcomeRecord};
@@ -21,6 +22,9 @@ const INDEXED_BYTES: usize = 56;
 
 /// The size of the encoding of a table without receipts, in bytes.
 const EMPTY_TABLE_BYTES: usize = 16;
+
+/// The size of a [`Table`] in its `Arc`. Replicas must agree on weights, and the size of a lock depends on the platform.
+const TABLE_BYTES: usize = 192;
 
 /// The content hash and the effects of one imported record, kept to recognize and to undo it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -83,6 +87,15 @@ struct Table {
     twins: Vec<u64>,
     /// True once a record was removed, which an earlier export may have.
     has_removed: bool,
+    sizes: Derived<OnceLock<Sizes>>,
+}
+
+/// The sizes of a table, in bytes. Every command asks for them, and few change the table.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sizes {
+    weight: usize,
+    saved_by_batches: usize,
+    saved_by_packing: usize,
 }
 
 /// The receipts of the plain impressions that were imported for one id in one hour.
@@ -157,6 +170,23 @@ impl Table {
         self.index.is_empty() && self.batches.is_empty() && self.readings.is_empty() && !self.has_removed
     }
 
+    /// O(readings + batches).
+    fn measure(&self) -> Sizes {
+        let lists = size_of_val(&*self.index) + size_of_val(&*self.twins) + self.bytes.len();
+        let mut sizes = Sizes {
+            weight: TABLE_BYTES + lists + self.readings.weight(),
+            saved_by_batches: 0,
+            saved_by_packing: TABLE_BYTES - EMPTY_TABLE_BYTES,
+        };
+
+        for Batch { impressions, .. } in &self.batches {
+            sizes.weight += size_of::<Batch>() + impressions.weight();
+            sizes.saved_by_batches += impressions.saved_bytes(INDEXED_BYTES);
+            sizes.saved_by_packing += size_of::<Batch>() / 2 + impressions.saved_by_packing();
+        }
+        sizes
+    }
+
     fn place_of(&self, digest: u64) -> Option<usize> {
         let place = self.index.partition_point(|(known, _)| *known < digest);
         (self.index.get(place)?.0 == digest).then_some(place)
@@ -169,7 +199,9 @@ impl Table {
 
 impl Receipts {
     fn table_mut(&mut self) -> &mut Table {
-        Arc::make_mut(self.0.get_or_insert_default())
+        let table = Arc::make_mut(self.0.get_or_insert_default());
+        table.sizes.0.take();
+        table
     }
 
     fn batches(&self) -> &[Batch] {
@@ -365,26 +397,23 @@ impl Receipts {
         }
     }
 
-    /// Returns the bytes that the receipts would take beyond [`Receipts::weight`] if none were in a batch. O(batches).
+    /// O(1), apart from the first call after a change.
+    fn sizes(&self) -> Sizes {
+        self.0.as_ref().map_or_else(Sizes::default, |table| *table.sizes.0.get_or_init(|| table.measure()))
+    }
+
+    /// Returns the bytes that the receipts would take beyond [`Receipts::weight`] if none were in a batch.
     pub(crate) fn saved_bytes(&self) -> usize {
-        self.batches().iter().map(|batch| batch.impressions.saved_bytes(INDEXED_BYTES)).sum()
+        self.sizes().saved_by_batches
     }
 
-    /// Returns about how many bytes of [`Receipts::weight`] the encoding does not need. O(batches).
+    /// Returns about how many bytes of [`Receipts::weight`] the encoding does not need.
     pub(crate) fn saved_by_packing(&self) -> usize {
-        let of_batches =
-            self.batches().iter().map(|batch| size_of::<Batch>() / 2 + batch.impressions.saved_by_packing());
-        self.0.as_ref().map_or(0, |_| size_of::<Table>() - EMPTY_TABLE_BYTES) + of_batches.sum::<usize>()
+        self.sizes().saved_by_packing
     }
 
-    /// Returns the size of the receipts in memory, in bytes. O(readings + batches).
+    /// Returns the size of the receipts in memory, in bytes.
     pub(crate) fn weight(&self) -> usize {
-        let Some(table) = &self.0 else { return 0 };
-        size_of::<Table>()
-            + size_of_val(&*table.index)
-            + size_of_val(&*table.twins)
-            + table.bytes.len()
-            + table.batches.iter().map(|batch| size_of::<Batch>() + batch.impressions.weight()).sum::<usize>()
-            + table.readings.weight()
+        self.sizes().weight
     }
 }

@@ -1,5 +1,7 @@
 //! The compact forms in which a profile keeps its values and its history (docs/adr/0080).
 
+pub(super) mod derived;
+pub mod fact_list;
 pub mod impressions;
 pub(super) mod runs;
 pub mod shared_list;

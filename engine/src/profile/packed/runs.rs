@@ -5,13 +5,14 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
-/// Writes each item's shared fields, unless the previous item has the same ones, and then its own fields.
-pub(crate) fn encode<T, Shared: Encode + PartialEq, Own: Encode>(
-    items: &[T],
+/// Writes the `length` of a list. For each item, writes its shared fields unless the previous item has the same ones, and then its own.
+pub(crate) fn encode<'a, T: 'a, Shared: Encode + PartialEq, Own: Encode>(
+    length: usize,
+    items: impl Iterator<Item = &'a T>,
     split: impl Fn(&T) -> (Shared, Own),
     encoder: &mut impl Encoder,
 ) -> Result<(), EncodeError> {
-    items.len().encode(encoder)?;
+    length.encode(encoder)?;
 
     let mut previous = None;
     for item in items {

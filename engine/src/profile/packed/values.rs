@@ -16,7 +16,8 @@ use integer_encoding::VarInt;
 use super::{VARINT_BYTES_MAX, read_varint, write_varint};
 use crate::codec;
 use crate::keys::Symbol;
-use crate::value::Value;
+use crate::profile::store::symbols::TextTable;
+use crate::value::{Scalar, Value};
 
 const TAG_BITS: u32 = 4;
 
@@ -34,6 +35,8 @@ const TEXT: u8 = 9;
 const DATE: u8 = 10;
 /// A length, and the binary encoding of a list or an object.
 const NESTED: u8 = 11;
+/// A text in the shard's dictionary, as the varint of its symbol.
+const WORD: u8 = 12;
 
 /// The factors that make a number with 0 to 4 decimal places whole.
 const SCALES: [f64; 5] = [1.0, 10.0, 100.0, 1_000.0, 10_000.0];
@@ -60,6 +63,8 @@ pub enum PackedValue<'a> {
     Date(PackedDate),
     /// The binary encoding of a list or an object.
     Nested(&'a [u8]),
+    /// A text in the shard's dictionary.
+    Word(Symbol),
 }
 
 /// A text of the form `YYYY-MM-DD`, as a number of days in a calendar whose months all have 31.
@@ -68,6 +73,9 @@ pub struct PackedDate(u32);
 
 impl PackedDate {
     const TEXT_BYTES: usize = "YYYY-MM-DD".len();
+
+    /// The first number after that of 9999-12-31.
+    const END: u32 = 10_000 * 12 * 31;
 
     fn parse(text: &str) -> Option<Self> {
         let &[y1, y2, y3, y4, b'-', m1, m2, b'-', d1, d2] = text.as_bytes() else { return None };
@@ -101,9 +109,50 @@ enum Flat<'a> {
     Text(&'a str),
 }
 
+impl<'a> From<&'a Scalar<'_>> for PackedValue<'a> {
+    fn from(scalar: &'a Scalar<'_>) -> Self {
+        match scalar {
+            Scalar::Null => PackedValue::Null,
+            Scalar::Bool(flag) => PackedValue::Bool(*flag),
+            Scalar::Number(number) => PackedValue::Number(*number),
+            Scalar::Text(text) => PackedValue::of_text(text),
+        }
+    }
+}
+
 impl<'a> PackedValue<'a> {
-    fn of_text(text: &'a str) -> Self {
+    pub(crate) fn of_text(text: &'a str) -> Self {
         PackedDate::parse(text).map_or(PackedValue::Text(text.as_bytes()), PackedValue::Date)
+    }
+
+    /// Returns a text of the dictionary `words` in the form that needs no dictionary.
+    pub(crate) fn of_word(word: Symbol, words: &'a TextTable) -> Self {
+        words.get(word).map_or(PackedValue::Null, |text| PackedValue::of_text(text))
+    }
+
+    /// Returns the value as a word if the dictionary `words` has it.
+    pub(crate) fn shortened(self, words: &TextTable) -> Self {
+        let PackedValue::Text(bytes) = self else { return self };
+        let word = str::from_utf8(bytes).ok().and_then(|text| words.find(text));
+        word.map_or(self, PackedValue::Word)
+    }
+
+    /// Returns the value's symbol in the dictionary, if it is a word.
+    pub(crate) fn word(self) -> Option<Symbol> {
+        if let PackedValue::Word(word) = self { Some(word) } else { None }
+    }
+
+    /// Returns true if the value is undamaged: unpacking it and packing it again gives the same.
+    pub(crate) fn is_sound(self) -> bool {
+        match self {
+            PackedValue::Null | PackedValue::Bool(_) | PackedValue::Number(_) | PackedValue::Word(_) => true,
+            PackedValue::Text(bytes) => str::from_utf8(bytes).is_ok_and(|text| PackedDate::parse(text).is_none()),
+            PackedValue::Date(date) => date.0 < PackedDate::END,
+            PackedValue::Nested(bytes) => {
+                let value = unpack_nested(bytes);
+                matches!(value, Value::List(_) | Value::Map(_)) && codec::encode(&value) == bytes
+            }
+        }
     }
 
     /// Reads the binary encoding of a [`Value`] in place, and advances `bytes` past it. Returns `None` for damaged bytes.
@@ -121,9 +170,9 @@ impl<'a> PackedValue<'a> {
         })
     }
 
-    /// Returns the value. Damaged bytes give [`Value::Null`].
+    /// Returns the value. `words` is the dictionary of the profile's shard. Damaged bytes give [`Value::Null`].
     #[inline(always)]
-    pub fn unpack(self) -> Value {
+    pub fn unpack(self, words: &TextTable) -> Value {
         match self {
             PackedValue::Null => Value::Null,
             PackedValue::Bool(flag) => Value::Bool(flag),
@@ -131,27 +180,28 @@ impl<'a> PackedValue<'a> {
             PackedValue::Text(bytes) => unpack_text(bytes),
             PackedValue::Date(date) => unpack_text(&date.text()),
             PackedValue::Nested(bytes) => unpack_nested(bytes),
+            PackedValue::Word(word) => unpack_word(word, words),
         }
     }
 
     /// Returns the length of the unpacked value's binary encoding, in bytes. O(1).
-    pub(crate) fn encoded_len(self) -> usize {
+    pub(crate) fn encoded_len(self, words: &TextTable) -> usize {
         let of_text = |length: usize| 1 + codec::encoded_len(&length) + length;
         match self {
             PackedValue::Null => 1,
             PackedValue::Bool(_) => 2,
             PackedValue::Number(_) => 1 + size_of::<f64>(),
-            PackedValue::Text(bytes) => of_text(bytes.len()),
-            PackedValue::Date(_) => of_text(PackedDate::TEXT_BYTES),
+            PackedValue::Text(_) | PackedValue::Date(_) | PackedValue::Word(_) => of_text(self.text_len(words)),
             PackedValue::Nested(bytes) => bytes.len(),
         }
     }
 
     /// Returns the length of a text, in bytes; 0 for any other value.
-    pub(crate) fn text_len(self) -> usize {
+    pub(crate) fn text_len(self, words: &TextTable) -> usize {
         match self {
             PackedValue::Text(bytes) => bytes.len(),
             PackedValue::Date(_) => PackedDate::TEXT_BYTES,
+            PackedValue::Word(word) => words.get(word).map_or(0, |text| text.len()),
             PackedValue::Null | PackedValue::Bool(_) | PackedValue::Number(_) | PackedValue::Nested(_) => 0,
         }
     }
@@ -173,6 +223,7 @@ impl<'a> PackedValue<'a> {
             TEXT => PackedValue::Text(part(bytes)?),
             DATE => PackedValue::Date(PackedDate(read_varint(bytes)?)),
             NESTED => PackedValue::Nested(part(bytes)?),
+            WORD => PackedValue::Word(Symbol(read_varint(bytes)?)),
             _ => return None,
         })
     }
@@ -184,6 +235,11 @@ fn unpack_text(bytes: &[u8]) -> Value {
 }
 
 #[inline(never)]
+fn unpack_word(word: Symbol, words: &TextTable) -> Value {
+    words.get(word).map_or(Value::Null, |text| Value::Text(Arc::clone(text)))
+}
+
+#[inline(never)]
 fn unpack_nested(bytes: &[u8]) -> Value {
     codec::decode("a stored value", bytes).unwrap_or_default()
 }
@@ -191,7 +247,8 @@ fn unpack_nested(bytes: &[u8]) -> Value {
 /// Returns the tag and the digits of a number, if those give back exactly that number.
 fn as_decimal(number: f64) -> Option<(u8, i64)> {
     SCALES.into_iter().zip(DECIMAL..).find_map(|(scale, tag)| {
-        let digits = Some(libm::round(number * scale)).filter(|digits| digits.abs() < DIGITS_MAX)? as i64;
+        let scaled = Some(number * scale).filter(|scaled| scaled.abs() < DIGITS_MAX)?;
+        let digits = (scaled + 0.5_f64.copysign(scaled)) as i64;
         ((digits as f64 / scale).to_bits() == number.to_bits()).then_some((tag, digits))
     })
 }
@@ -249,6 +306,10 @@ impl Packer {
                 start(DATE, bytes);
                 write_varint(date.0, bytes);
             }
+            PackedValue::Word(word) => {
+                start(WORD, bytes);
+                write_varint(word.0, bytes);
+            }
             PackedValue::Text(part) | PackedValue::Nested(part) => {
                 start(if matches!(value, PackedValue::Text(_)) { TEXT } else { NESTED }, bytes);
                 write_varint(part.len(), bytes);
@@ -287,10 +348,12 @@ impl<'a> Iterator for Unpacker<'a> {
 }
 
 impl Values {
-    /// Packs values that are sorted by their distinct symbols.
-    fn of_sorted(values: &[(Symbol, Value)]) -> Self {
+    /// Packs values that may come in any order. If a symbol occurs twice, its last value wins.
+    pub(crate) fn of_packed(mut values: Vec<(Symbol, PackedValue<'_>)>) -> Self {
+        sort_distinct(&mut values);
+
         let mut packer = Packer::with_capacity(values.len());
-        values.iter().for_each(|(symbol, value)| packer.add(*symbol, value));
+        values.into_iter().for_each(|(symbol, value)| packer.add_packed(symbol, value));
         packer.finish()
     }
 
@@ -308,11 +371,17 @@ impl Values {
             let before = known.next_if(|(known, _)| *known == symbol).map_or(PackedValue::Null, |(_, value)| value);
             match change {
                 PackedValue::Null => {}
-                PackedValue::Nested(_) if keeps_nulls => packer.add(symbol, &change.unpack()),
-                PackedValue::Nested(_) => packer.add(symbol, &before.unpack().merge_patch(&change.unpack())),
-                PackedValue::Bool(_) | PackedValue::Number(_) | PackedValue::Text(_) | PackedValue::Date(_) => {
-                    packer.add_packed(symbol, change);
+                PackedValue::Nested(bytes) if keeps_nulls => packer.add(symbol, &unpack_nested(bytes)),
+                PackedValue::Nested(bytes) => {
+                    // A merge patch keeps nothing of any other value.
+                    let before = if let PackedValue::Nested(old) = before { unpack_nested(old) } else { Value::Null };
+                    packer.add(symbol, &before.merge_patch(&unpack_nested(bytes)));
                 }
+                PackedValue::Bool(_)
+                | PackedValue::Number(_)
+                | PackedValue::Text(_)
+                | PackedValue::Date(_)
+                | PackedValue::Word(_) => packer.add_packed(symbol, change),
             }
         }
 
@@ -348,9 +417,9 @@ impl Values {
         Unpacker { bytes, next: 0 }
     }
 
-    /// Returns the unpacked values in the order of their symbols.
-    pub fn unpacked(&self) -> impl Iterator<Item = (Symbol, Value)> {
-        self.iter().map(|(symbol, value)| (symbol, value.unpack()))
+    /// Returns the unpacked values in the order of their symbols. `words` is the dictionary of the profile's shard.
+    pub fn unpacked(&self, words: &TextTable) -> impl Iterator<Item = (Symbol, Value)> {
+        self.iter().map(|(symbol, value)| (symbol, value.unpack(words)))
     }
 
     /// Returns the symbols, in ascending order.
@@ -359,27 +428,36 @@ impl Values {
     }
 
     /// Returns the value of `symbol`.
-    pub fn get(&self, symbol: Symbol) -> Option<Value> {
+    pub fn get(&self, symbol: Symbol, words: &TextTable) -> Option<Value> {
         let (found, value) = self.iter().find(|(known, _)| *known >= symbol)?;
-        (found == symbol).then(|| value.unpack())
+        (found == symbol).then(|| value.unpack(words))
     }
 
     /// Returns these values, and those of `more` whose symbols they lack.
     #[must_use]
     pub(crate) fn or(&self, more: &Values) -> Values {
-        more.unpacked().chain(self.unpacked()).collect()
-    }
-
-    /// Returns the values under other symbols.
-    #[must_use]
-    pub(crate) fn renamed(&self, mut rename: impl FnMut(Symbol) -> Symbol) -> Values {
-        self.unpacked().map(|(symbol, value)| (rename(symbol), value)).collect()
+        Values::of_packed(more.iter().chain(self.iter()).collect())
     }
 
     /// Returns true if the bytes are undamaged: packing their values gives the same bytes. O(size).
     pub(crate) fn is_sound(&self) -> bool {
-        *self == Values::of_sorted(&Vec::from_iter(self.unpacked()))
+        self.iter().all(|(_, value)| value.is_sound()) && *self == Values::of_packed(self.iter().collect())
     }
+}
+
+/// Sorts values by symbol. If a symbol occurs twice, its last value wins.
+pub(crate) fn sort_distinct(values: &mut Vec<(Symbol, PackedValue<'_>)>) {
+    if values.is_sorted_by(|one, next| one.0 < next.0) {
+        return;
+    }
+
+    values.sort_by_key(|(symbol, _)| *symbol);
+    values.dedup_by(|later, kept| {
+        if later.0 == kept.0 {
+            *kept = *later;
+        }
+        later.0 == kept.0
+    });
 }
 
 /// If a symbol occurs twice, its last value wins.
@@ -387,7 +465,10 @@ impl FromIterator<(Symbol, Value)> for Values {
     fn from_iter<I: IntoIterator<Item = (Symbol, Value)>>(values: I) -> Self {
         let mut sorted = BTreeMap::new();
         sorted.extend(values);
-        Values::of_sorted(&Vec::from_iter(sorted))
+
+        let mut packer = Packer::with_capacity(sorted.len());
+        sorted.iter().for_each(|(symbol, value)| packer.add(*symbol, value));
+        packer.finish()
     }
 }
 

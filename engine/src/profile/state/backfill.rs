@@ -81,8 +81,7 @@ impl Backfill {
 
         let in_history = match self.count_on {
             CountEvent::Decision => {
-                let recent = window.skip_earlier(profile.offer_facts().propositions(), |known| known.shown.at(), now);
-                let proposed = recent.iter().map(|known| known.shown);
+                let proposed = profile.offer_facts().propositions_of(self.offer).map(|known| known.shown);
                 proposed
                     .filter(|shown| self.counts(shown.offer, shown.placement()) && window.contains(shown.at(), now))
                     .count() as u64

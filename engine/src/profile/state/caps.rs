@@ -114,7 +114,7 @@ mod tests {
                 let counts = |(of, held): &&(u32, Option<i64>)| *of == cap && held.is_none_or(|until| now < Timestamp(until));
                 let used = profile.cap_used(CapKey(cap), Window::Lifetime, now);
                 prop_assert_eq!(used, touched.iter().filter(counts).count() as u64);
-                let is_touched = profile.caps_touched().any(|known| known == CapKey(cap));
+                let is_touched = profile.caps_touched().any(|(known, used_max)| known == CapKey(cap) && used_max >= used);
                 prop_assert_eq!(is_touched, touched.iter().any(|(of, _)| *of == cap));
             }
         }

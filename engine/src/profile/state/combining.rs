@@ -19,8 +19,8 @@ use crate::time::{Span, Timestamp};
 
 impl Profile {
     /// Merges `other` into this profile. Expired data must already be removed from `other`. The idempotency keys of
-    /// `other` are XORed with `scope`. The caller adds the opt-outs, orders and receipts, and books the returned
-    /// changes of the uplift counters. O(size of both · log).
+    /// `other` are XORed with `scope`. The caller adds the opt-outs, orders and receipts, checks the size of the
+    /// values, and books the returned changes of the uplift counters. O(size of both · log).
     ///
     /// # Errors
     /// The combined profile exceeds a limit. The caller must then discard `self`.
@@ -32,9 +32,6 @@ impl Profile {
             if let Err(place) = self.rows.binary_search_by_key(&schema, |(known, _)| *known) {
                 self.rows.insert(place, (schema, row));
             }
-        }
-        if self.has_too_many_values() {
-            return Err(Refusal::ProfileTooLarge);
         }
         if !other.exposures.is_empty() {
             let mut exposures = in_order(self.exposures.iter().chain(other.exposures.iter()), Exposure::at);
@@ -92,8 +89,8 @@ impl InteractionHistory {
         let mut withheld = BTreeSet::new();
         self.ghosts = in_order(self.ghosts.drain(..).chain(other.ghosts), |(_, at)| *at);
         self.ghosts.retain(|(ghost, _)| withheld.insert(ghost.offer));
-        self.offers.take_in(other.offers);
-        other.lapsed.append(&mut self.lapsed);
+        self.offers.take_in(&other.offers);
+        other.lapsed.extend(self.lapsed.iter().copied());
         self.lapsed = other.lapsed;
         // An id that comes for the second time has some that came with it before.
         let known: BTreeSet<u128> = self.keyed.iter().map(|keyed| keyed.key).collect();

@@ -4,15 +4,17 @@ use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 
+use crate::keys::CapKey;
 use crate::limits::{OLDER_PER_PROFILE, RETENTION_MS};
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::{Counted, DecisionId, TakeAccount};
 use crate::profile::ledger::contribution::contribution;
-use crate::profile::ledger::offer_facts::OutcomeFact;
+use crate::profile::ledger::offer_facts::{OutcomeFact, PropositionId};
+use crate::profile::packed::fact_list::Marks;
 use crate::profile::packed::impressions::Impressions;
 use crate::profile::state::merges::unlink;
 use crate::profile::state::metrics::Feed;
-use crate::profile::state::{Due, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
+use crate::profile::state::{Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
 use crate::profile::store::access::StateReader;
 use crate::time::Timestamp;
 
@@ -59,9 +61,8 @@ impl Profile {
     /// profile may keep them until its next command.
     pub fn hide_expired_reservations(&mut self, now: Timestamp) {
         let Some(interactions) = self.interactions.as_mut() else { return };
-        for held in interactions.reservations.take(|held| held.expires_at <= now) {
-            interactions.note_lapsed(&held);
-        }
+        let expired = interactions.reservations.take(|held| held.expires_at <= now);
+        interactions.note_lapsed(&expired);
         interactions.policy_holds.retain(|hold| now < hold.expires_at);
     }
 
@@ -75,7 +76,9 @@ impl Profile {
     pub(crate) fn expose(&mut self, seen: Exposure) {
         let is_own = |known: &Exposure| known.offer == seen.offer;
         let is_elsewhere = |known: &Exposure| is_own(known) && known.category() != seen.category();
-        if !self.exposures.kinds().any(|kind| is_elsewhere(&kind.last)) {
+        let is_newest = self.exposures.last_at().is_none_or(|last| last <= seen.at());
+        let has_nothing_to_pass = is_newest && seen.category().is_none();
+        if has_nothing_to_pass || !self.exposures.kinds().any(|kind| is_elsewhere(&kind.last)) {
             return self.exposures.insert(seen);
         }
 
@@ -116,7 +119,7 @@ impl Profile {
     /// Computes the profile's next due time, which is not stored.
     pub(crate) fn note_due(&mut self) {
         if let Some(interactions) = self.interactions.as_mut() {
-            interactions.due = interactions.find_due();
+            interactions.due.0 = interactions.find_due();
         }
     }
 
@@ -189,20 +192,19 @@ impl InteractionHistory {
         occurrences.into_iter().for_each(|(feed, _)| self.metrics.settle(&feed));
     }
 
-    fn find_due(&self) -> Due {
+    fn find_due(&self) -> Option<Timestamp> {
         // Other reservations and policy holds limit only this profile, and stop counting at their expiry without a tick.
         let global = self.reservations.iter().filter(|held| matches!(held.account, TakeAccount::Global { .. }));
         let held = global.map(|held| held.expires_at);
         let keyed = self.keyed.iter().map(|keyed| keyed.until);
         let marks = self.pages.iter().map(|given| given.until).chain(self.orders.due());
-        Due(held
-            .chain(self.code_holds.iter().map(|hold| hold.expires_at))
+        held.chain(self.code_holds.iter().map(|hold| hold.expires_at))
             .chain(marks)
             .chain(keyed)
             .chain(self.offers.due())
             .chain(self.experiments.due())
             .chain(self.merges.due())
-            .min())
+            .min()
     }
 
     /// Returns true if the totals of old impressions have room for any impression.
@@ -244,7 +246,7 @@ impl InteractionHistory {
     pub(crate) fn prune_lapsed(&mut self) {
         if !self.lapsed.is_empty() {
             let known: BTreeSet<DecisionId> = self.offers.propositions().iter().map(|known| known.decision).collect();
-            self.lapsed.retain(|lapsed| known.contains(&lapsed.decision));
+            self.lapsed.extract(|lapsed| !known.contains(&lapsed.decision));
         }
     }
 
@@ -256,18 +258,21 @@ impl InteractionHistory {
         goes: impl Fn(&Reservation) -> bool,
     ) -> usize {
         let released = self.reservations.take(goes);
-        for held in &released {
-            draft.give_back(held.account);
-            self.note_lapsed(held);
-        }
+        released.iter().for_each(|held| draft.give_back(held.account));
+        self.note_lapsed(&released);
         released.len()
     }
 
-    /// Records that a reservation ended unused, if its decision can still get outcomes.
-    pub(crate) fn note_lapsed(&mut self, held: &Reservation) {
-        if self.offers.has_decision(held.decision) {
-            self.lapsed.push(Lapsed { decision: held.decision, rank: held.rank, cap: held.cap });
-        }
+    /// Records that reservations ended unused, if their decisions can still get outcomes.
+    pub(crate) fn note_lapsed(&mut self, ended: &[Reservation]) {
+        let answerable = ended.iter().filter(|held| self.offers.has_decision(held.decision));
+        self.lapsed.extend(answerable.map(|held| Lapsed { decision: held.decision, rank: held.rank, cap: held.cap }));
+    }
+
+    /// Returns the caps whose reservations for a proposition have ended unused.
+    pub(crate) fn lapsed_caps(&self, (decision, rank): PropositionId) -> impl Iterator<Item = CapKey> {
+        let candidates = self.lapsed.candidates(Marks::of_decision(decision)).map(|(_, lapsed)| lapsed);
+        candidates.filter(move |lapsed| (lapsed.decision, lapsed.rank) == (decision, rank)).map(|lapsed| lapsed.cap)
     }
 
     /// Releases the reservations, policy holds and page entries of a decision's unshown propositions. Empty `ranks`
@@ -283,7 +288,7 @@ impl InteractionHistory {
         let goes = |of: DecisionId, rank: u16| {
             of == decision && (ranks.is_empty() || ranks.contains(&rank)) && !shown.contains(&rank)
         };
-        self.offers.release(|(of, rank)| goes(of, rank));
+        self.offers.release(decision, |rank| goes(decision, rank));
         self.policy_holds.retain(|hold| !goes(hold.decision, hold.rank));
         self.pages.retain(|given| !goes(given.decision, given.rank));
         self.give_back(draft, |held| goes(held.decision, held.rank))
@@ -299,8 +304,6 @@ impl InteractionHistory {
         self.opt_outs.shrink_to_fit();
         self.answered.shrink_to_fit();
         self.ghosts.shrink_to_fit();
-        self.offers.shrink_to_fit();
-        self.lapsed.shrink_to_fit();
         self.keyed.shrink_to_fit();
         self.pages.shrink_to_fit();
         self.codes.shrink_to_fit();

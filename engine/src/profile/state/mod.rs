@@ -43,6 +43,8 @@ use crate::profile::ledger::event_log::EventLog;
 use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::offer_facts::OfferFacts;
 use crate::profile::ledger::receipts::Receipts;
+use crate::profile::packed::derived::Derived;
+use crate::profile::packed::fact_list::{Fact, FactList, Marks, Summary};
 use crate::profile::packed::impressions::Impressions;
 use crate::profile::packed::runs;
 use crate::profile::packed::shared_list::SharedList;
@@ -255,7 +257,7 @@ pub struct InteractionHistory {
     /// The propositions and outcomes that are still in their outcome window.
     pub offers: OfferFacts,
     /// Reservations that expired or were released, oldest first. A later outcome for such a reservation is marked late.
-    pub lapsed: Vec<Lapsed>,
+    pub lapsed: FactList<Lapsed>,
     /// The stored answers of decisions with an idempotency key.
     pub keyed: KeyedCalls,
     /// The offers proposed for each `pageKey`, oldest first.
@@ -281,7 +283,7 @@ pub struct InteractionHistory {
     /// The last writes of single attributes, sorted by name. Empty until the profile's first dated write.
     pub write_times: Vec<WriteTime>,
     /// The earliest expiry time in this history, as of the last command.
-    pub(crate) due: Due,
+    pub(crate) due: Derived<Option<Timestamp>>,
 }
 
 sparse_encoding!(InteractionHistory {
@@ -440,7 +442,7 @@ impl OfCap for Reservation {
         let split = |&Reservation { decision, rank, cap, offer, placement, account, count_on, expires_at }: &Self| {
             ((decision, placement, account, count_on, expires_at), (rank, cap, offer))
         };
-        runs::encode(list, split, encoder)
+        runs::encode(list.len(), list.iter(), split, encoder)
     }
 
     fn decode_list<D: Decoder>(decoder: &mut D) -> Result<Vec<Self>, DecodeError> {
@@ -483,6 +485,12 @@ pub struct Lapsed {
     pub cap: CapKey,
 }
 
+impl Fact for Lapsed {
+    fn summary(&self) -> Summary {
+        Summary { marks: Marks::of_decision(self.decision), due: Timestamp::FOREVER, bytes: size_of::<Lapsed>() }
+    }
+}
+
 /// The id that seeds a customer's random assignments: an earlier id after a merge, or the id of a visitor who got an
 /// arm without being enrolled.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -494,26 +502,3 @@ pub struct BucketingId {
     /// The time when the id was assigned an arm without being enrolled; `None` if the id was enrolled.
     pub unenrolled_at: Option<Timestamp>,
 }
-
-/// The cached next expiry time in a history. It is derived, so it is neither stored nor compared.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Due(Option<Timestamp>);
-
-impl PartialEq for Due {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Encode for Due {
-    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
-        Ok(())
-    }
-}
-
-impl<C> Decode<C> for Due {
-    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(Due::default())
-    }
-}
-bincode::impl_borrow_decode!(Due);

@@ -10,7 +10,7 @@ use crate::profile::ledger::offer_facts::OfferFacts;
 use crate::profile::packed::impressions::Impressions;
 use crate::profile::packed::values::Values;
 use crate::profile::state::metrics::Metrics;
-use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Used};
+use crate::profile::state::{CapUse, Exposure, InteractionHistory, OutcomeRecord, Profile, Used};
 use crate::profile::tallies::experiments::Experiments;
 use crate::time::Timestamp;
 
@@ -130,11 +130,17 @@ impl Profile {
     }
 
     /// Returns the caps that the profile has used or reserved, possibly with duplicates. No other profile cap can block
-    /// an offer.
-    pub fn caps_touched(&self) -> impl Iterator<Item = CapKey> + '_ {
+    /// an offer. A cap comes at least once with an upper bound on its [`Profile::cap_used`] in any window.
+    pub fn caps_touched(&self) -> impl Iterator<Item = (CapKey, u64)> + '_ {
         self.interactions.iter().flat_map(|interactions| {
-            let held = interactions.reservations.chunk_by(|one, next| one.cap == next.cap).map(|of_one| of_one[0].cap);
-            interactions.cap_uses.iter().map(|use_of| use_of.cap).chain(held)
+            let reserved = interactions.reservations.len() as u64;
+            let used = interactions.cap_uses.iter().map(move |CapUse { cap, used }| match used {
+                Used::Lifetime(count) | Used::Calendar(_, count) => (*cap, count.saturating_add(reserved)),
+                Used::Rolling(times) => (*cap, times.len() as u64 + reserved),
+            });
+
+            let held = interactions.reservations.chunk_by(|one, next| one.cap == next.cap);
+            used.chain(held.map(|of_one| (of_one[0].cap, of_one.len() as u64)))
         })
     }
 

@@ -28,7 +28,9 @@ impl Profile {
         if interactions.offers.drop_superseded() {
             interactions.prune_lapsed();
         }
-        drop_oldest(&mut interactions.lapsed, INTERACTIONS_PER_PROFILE);
+        if interactions.lapsed.len() > INTERACTIONS_PER_PROFILE {
+            interactions.lapsed.rewrite(|list| drop_oldest(list, INTERACTIONS_PER_PROFILE));
+        }
         if interactions.opt_outs.len() > INTERACTIONS_PER_PROFILE {
             // An opt-out is never refused, and this one covers all the others.
             interactions.opt_outs = vec![OptOut::All];

@@ -9,9 +9,10 @@ use crate::limits::{
     ATTRIBUTES_PER_PROFILE, CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, ERASED_ORDERS_PER_PROFILE,
     EXPERIMENTS_PER_PROFILE, FACT_BYTES_WITH_REFUNDS, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
     MANDATORY_PER_PROFILE, MERGED_IDS_MAX, MODELS_MAX, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE,
-    SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
+    SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WORD_BYTES, WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::Counted;
+use crate::profile::ledger::offer_facts::{OutcomeFact, PropositionFact};
 use crate::profile::packed::values::{PackedValue, Values};
 use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::given_opt_outs::GivenOptOut;
@@ -22,6 +23,7 @@ use crate::profile::state::write_times::WriteTime;
 use crate::profile::state::{
     BucketingId, CapUse, Exposure, InteractionHistory, Lapsed, PolicyHold, Profile, Reservation,
 };
+use crate::profile::store::symbols::TextTable;
 use crate::profile::tallies::experiments::{Opened, Participation};
 use crate::profile::tallies::phases::Side;
 use crate::time::Timestamp;
@@ -70,17 +72,17 @@ const EMPTY_PROFILE_BYTES: usize = 16;
 /// The size of the encoding of an empty history, and of its entry in the index of due times, in bytes.
 const EMPTY_HISTORY_BYTES: usize = 48;
 
-/// Unpacked values take at most this many times their packed bytes. The worst case is an object of nulls with short names.
-const UNPACKED_GROWTH_MAX: usize = 32;
+/// Unpacked values take at most this many times their packed bytes. The worst case is the longest word, in two bytes.
+const UNPACKED_GROWTH_MAX: usize = (size_of::<(Symbol, Value)>() + *WORD_BYTES.end()) / 2;
 
 /// An upper bound on the length of a customer id, in bytes.
 const ID_BYTES: usize = 256;
 
 impl Profile {
     /// Returns the size of the customer's attributes, segments and rows when they are unpacked, as in an answer. O(values).
-    pub(crate) fn value_weight(&self) -> usize {
-        let rows = self.rows.iter().map(|row| size_of_val(row) + of_unpacked(&row.1)).sum::<usize>();
-        of_unpacked(&self.attributes) + size_of_val(&*self.segments) + rows
+    pub(crate) fn value_weight(&self, words: &TextTable) -> usize {
+        let rows = self.rows.iter().map(|row| size_of_val(row) + of_unpacked(&row.1, words)).sum::<usize>();
+        of_unpacked(&self.attributes, words) + size_of_val(&*self.segments) + rows
     }
 
     /// Returns an upper bound on the decoded size of the whole profile, in bytes. O(size of the profile).
@@ -100,8 +102,8 @@ impl Profile {
     pub(crate) fn saved_by_packing(&self) -> usize {
         let of_history = self.interactions.as_deref().map_or(0, |history| {
             let records = size_of_val(history.outcomes.as_slice())
-                + size_of_val(history.offers.propositions())
-                + size_of_val(history.offers.outcomes())
+                + history.offers.propositions().len() * size_of::<PropositionFact>()
+                + history.offers.outcomes().len() * size_of::<OutcomeFact>()
                 + size_of_val(&*history.reservations)
                 + size_of_val(&*history.cap_uses);
             size_of::<InteractionHistory>() - EMPTY_HISTORY_BYTES
@@ -124,12 +126,12 @@ impl Profile {
     }
 
     /// Returns true if attributes, segments or rows are past a limit.
-    pub(crate) fn has_too_many_values(&self) -> bool {
+    pub(crate) fn has_too_many_values(&self, words: &TextTable) -> bool {
         let may_be_too_heavy = self.packed_value_weight() * UNPACKED_GROWTH_MAX > VALUE_BYTES_PER_PROFILE;
         self.attributes.len() > ATTRIBUTES_PER_PROFILE
             || self.segments.len() > SEGMENTS_PER_PROFILE
             || self.rows.len() > ROWS_PER_PROFILE
-            || may_be_too_heavy && self.value_weight() > VALUE_BYTES_PER_PROFILE
+            || may_be_too_heavy && self.value_weight(words) > VALUE_BYTES_PER_PROFILE
     }
 }
 
@@ -160,7 +162,7 @@ impl InteractionHistory {
             + size_of_val(self.policy_holds.as_slice())
             + size_of_val(self.opt_outs.as_slice())
             + mandatory
-            + size_of_val(self.lapsed.as_slice())
+            + self.lapsed.summary().bytes
             + size_of_val(self.pages.as_slice())
             + self.bucketing_ids.iter().map(|known| size_of_val(known) + known.id.0.len()).sum::<usize>()
             + self.keyed.bytes() as usize
@@ -169,14 +171,15 @@ impl InteractionHistory {
     }
 }
 
-fn of_unpacked(values: &Values) -> usize {
+fn of_unpacked(values: &Values, words: &TextTable) -> usize {
     let own = |value: PackedValue<'_>| match value {
-        PackedValue::Nested(_) => beyond(&value.unpack()),
+        PackedValue::Nested(_) => beyond(&value.unpack(words)),
         PackedValue::Null
         | PackedValue::Bool(_)
         | PackedValue::Number(_)
         | PackedValue::Text(_)
-        | PackedValue::Date(_) => value.text_len(),
+        | PackedValue::Date(_)
+        | PackedValue::Word(_) => value.text_len(words),
     };
     values.iter().map(|(_, value)| size_of::<(Symbol, Value)>() + own(value)).sum()
 }
@@ -210,7 +213,7 @@ mod tests {
     use crate::profile::command::FirstAnswer;
     use crate::profile::command::decision::Ghost;
     use crate::profile::ledger::fact_set::Packed;
-    use crate::profile::ledger::offer_facts::{Implied, OutcomeFact, PropositionFact};
+    use crate::profile::ledger::offer_facts::Implied;
     use crate::profile::state::keyed::Keyed;
     use crate::profile::state::metrics::{Series, Tally};
     use crate::profile::state::{OutcomeRecord, Visitor};

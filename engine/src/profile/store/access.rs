@@ -10,6 +10,7 @@ use crate::budget::worth::Quote;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::OPEN_AHEAD_MS;
+use crate::profile::command::table::ProfileTable;
 use crate::profile::slots::Share;
 use crate::profile::state::Profile;
 use crate::profile::state::view::{EscrowView, Free, Subject};
@@ -53,6 +54,8 @@ pub trait StateReader {
     fn share(&self) -> &Share;
     /// Returns a profile; `None` for an unknown customer. Each call unpacks a profile that the shard has not opened.
     fn profile(&self, id: &ProfileId) -> Option<Cow<'_, Profile>>;
+    /// Brings the profiles of a table's customers into the processor's cache. This changes no result.
+    fn prefetch(&self, table: &ProfileTable);
     /// Returns an escrow account by id.
     fn account(&self, id: AccountId) -> Option<&EscrowAccount>;
     /// Returns the account of a global cap whose period contains `now`.

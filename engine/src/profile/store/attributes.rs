@@ -68,7 +68,7 @@ impl ShardState {
         let texts = self.listed_profiles(tenant, false).take(HINT_PROFILES_MAX).flat_map(|profile| {
             let segments = profile.segments.iter().filter(|_| attribute.is_none());
             let mut texts = Vec::from_iter(segments.map(|segment| symbols.name(*segment).to_string()));
-            for value in profile.all_values().filter_map(|values| values.get(wanted?)) {
+            for value in profile.all_values().filter_map(|values| values.get(wanted?, &symbols.words)) {
                 let members = value.as_list().unwrap_or(std::slice::from_ref(&value));
                 texts.extend(members.iter().filter_map(Value::as_text).map(str::to_owned));
             }
@@ -87,7 +87,7 @@ impl ShardState {
         let Some(symbols) = self.symbols(tenant) else { return AttributeCounts::new() };
         let mut counts = vec![BTreeMap::new(); symbols.len()];
         for profile in self.unsorted_of(tenant) {
-            for (symbol, value) in profile.attributes.unpacked() {
+            for (symbol, value) in profile.attributes.unpacked(&symbols.words) {
                 if let Some(of_type) = AttributeType::of(&value) {
                     *counts[symbol.0 as usize].entry(of_type).or_insert(0) += 1;
                 }

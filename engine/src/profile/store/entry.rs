@@ -78,6 +78,13 @@ impl OpenQueues {
         queue.push_back(digest);
         oldest
     }
+
+    /// Removes the hash of a newcomer that was packed. O(newcomers).
+    pub(super) fn forget(&mut self, digest: u64) {
+        if let Some(place) = self.newcomers.iter().position(|queued| *queued == digest) {
+            self.newcomers.remove(place);
+        }
+    }
 }
 
 impl Entry {
@@ -89,14 +96,10 @@ impl Entry {
 }
 
 impl Profile {
-    /// Returns true if the customer has a decision in its outcome window, so that further calls are likely.
-    pub(super) fn is_active(&self) -> bool {
-        !self.offer_facts().propositions().is_empty()
-    }
-
-    /// Returns true if the customer has several decisions in their outcome windows. O(1).
+    /// Returns true if the customer has several decisions in their outcome windows, so that further calls are likely. O(1).
     fn is_frequent(&self) -> bool {
-        matches!(self.offer_facts().propositions(), [first, .., last] if first.decision != last.decision)
+        let propositions = self.offer_facts().propositions();
+        propositions.first().zip(propositions.last()).is_some_and(|(first, last)| first.decision != last.decision)
     }
 
     /// Returns true if packing the profile is worth its time. A suppression stays open, because its id is a hash.
@@ -117,15 +120,14 @@ impl Profile {
 }
 
 impl StoredEntry {
-    /// Returns a new entry. `digest` is the keyed hash of the id `customer`. If it `is_queued`, the caller must add it to the queue.
-    pub(super) fn new(tenant: u32, digest: u64, customer: &str, profile: Profile, is_queued: bool) -> Self {
-        if !is_queued && profile.is_packable() {
+    /// Returns a new entry. `digest` is the keyed hash of the id `customer`.
+    pub(super) fn new(tenant: u32, digest: u64, customer: &str, profile: Profile) -> Self {
+        if profile.is_packable() {
             return StoredEntry::pack(tenant, customer, &profile);
         }
 
         let customer = if profile.is_suppression() { hashed_id(digest).into() } else { customer.into() };
-        let queued_as = is_queued.then_some(digest);
-        StoredEntry::Open(Arc::new(OpenEntry { entry: Entry { tenant, customer, profile }, queued_as }))
+        StoredEntry::Open(Arc::new(OpenEntry { entry: Entry { tenant, customer, profile }, queued_as: None }))
     }
 
     fn pack(tenant: u32, customer: &str, profile: &Profile) -> Self {
@@ -212,14 +214,15 @@ impl StoredEntry {
         }
     }
 
-    /// Stores a new version of the profile. An entry in the queue stays open only while it is active, so an import leaves none open.
+    /// Stores a new version of the profile. Only a frequent customer's stays open. Packing any other one now is
+    /// cheaper than later, when it has left the processor's cache.
     pub(super) fn replace(&mut self, digest: u64, customer: &str, profile: Profile) {
         let tenant = self.tenant();
 
         match self {
             StoredEntry::Open(open)
                 if open.entry.profile.is_suppression() == profile.is_suppression()
-                    && (open.queued_as.is_some() && profile.is_active() || !profile.is_packable()) =>
+                    && (open.queued_as.is_some() && profile.is_frequent() || !profile.is_packable()) =>
             {
                 if let Some(unshared) = Arc::get_mut(open) {
                     unshared.entry.profile = profile;
@@ -229,7 +232,7 @@ impl StoredEntry {
                 }
             }
             StoredEntry::Open(_) | StoredEntry::Packed(_) => {
-                *self = StoredEntry::new(tenant, digest, customer, profile, false)
+                *self = StoredEntry::new(tenant, digest, customer, profile)
             }
         }
     }
@@ -244,6 +247,11 @@ impl StoredEntry {
             StoredEntry::Packed(bytes) => bytes.first().copied(),
             StoredEntry::Open(open) => open.entry.customer.bytes().next(),
         }
+    }
+
+    /// Returns the profile if the entry is open.
+    pub(super) fn as_open(&self) -> Option<&Profile> {
+        if let StoredEntry::Open(open) = self { Some(&open.entry.profile) } else { None }
     }
 
     /// Opens the entry. The caller must add its keyed hash `digest` to the queue for the returned kind of visit.

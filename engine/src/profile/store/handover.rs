@@ -12,7 +12,7 @@ use crate::budget::escrow::{EscrowAccount, units};
 use crate::budget::ledger::Ledger;
 use crate::budget::message::AccountId;
 use crate::collections::CollectByInsert;
-use crate::keys::{Revision, ShardId};
+use crate::keys::{Revision, ShardId, Symbol};
 use crate::limits::PARCEL_BYTES;
 use crate::profile::command::TakeAccount;
 use crate::profile::command::handover::{HandoverStep, ParcelLabel, ParcelPart};
@@ -23,6 +23,7 @@ use crate::profile::store::entry::{Entry, StoredEntry};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::parcel::{Parcel, Parcels};
 use crate::profile::store::shard::ShardState;
+use crate::profile::store::symbols::Symbols;
 use crate::profile::tallies::evidence::Evidence;
 use crate::time::Timestamp;
 
@@ -180,11 +181,12 @@ impl ShardState {
                 let mut entry = stored.entry().into_owned();
                 let source = &from.tenants[entry.tenant as usize];
                 let tenant = self.number_of(&source.id);
-                let symbols = Arc::make_mut(&mut self.tenants[tenant as usize].symbols);
+                let Symbols { names, words } = Arc::make_mut(&mut self.tenants[tenant as usize].symbols);
                 let known = renames.entry(tenant).or_insert_with(|| vec![None; source.symbols.len()]);
-                entry.profile.rename(|symbol| {
-                    *known[symbol.0 as usize].get_or_insert_with(|| symbols.intern(source.symbols.name(symbol)))
-                });
+                let rename = |symbol: Symbol| {
+                    *known[symbol.0 as usize].get_or_insert_with(|| names.intern(source.symbols.name(symbol)))
+                };
+                entry.profile.rename(rename, |word| words.adopt(word, &source.symbols.words));
                 self.put_entry(tenant, from.digest_of(&entry), &entry.customer, entry.profile);
             }
             for (tenant, kind) in from.tenants.iter().flat_map(|tenant| KeyKind::ALL.map(|kind| (tenant, kind))) {

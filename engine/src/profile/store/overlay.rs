@@ -8,6 +8,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use hashbrown::HashMap;
+
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
 use crate::keys::{CapKey, OfferKey, Revision, TenantId};
@@ -18,6 +20,7 @@ use crate::profile::apply::draft::Writes;
 use crate::profile::apply::usage::Allowance;
 use crate::profile::apply::{Outcome, Refusal, prepare};
 use crate::profile::command::planning::Plan;
+use crate::profile::command::table::ProfileTable;
 use crate::profile::command::{Position, ShardCommand};
 use crate::profile::records::LogRecord;
 use crate::profile::slots::Share;
@@ -54,8 +57,9 @@ pub struct Overlay {
     /// Each tenant's use of the profile tables. The use of names and keys is computed on demand.
     usage: BTreeMap<TenantId, Touched<Usage>>,
     keys: BTreeMap<(TenantId, KeyKind), BTreeMap<u64, Touched<KeyEntry>>>,
-    /// The changed profiles, each with its index in the writes of the last command that changed it.
-    profiles: BTreeMap<ProfileId, Touched<usize>>,
+    /// The changed profiles, each with its index in the writes of the last command that changed it. No result may
+    /// depend on their order.
+    profiles: HashMap<ProfileId, Touched<usize>>,
     /// The changed escrow accounts; `None` for a closed account.
     accounts: BTreeMap<AccountId, Touched<Option<EscrowAccount>>>,
     /// The last pending command that changed an escrow account in a way that decisions can see. Until that command
@@ -163,9 +167,8 @@ impl Overlay {
     fn index_profiles(&mut self, base: &ShardState) -> Vec<Touched<usize>> {
         let Overlay { last, pending, profiles, usage, symbols, .. } = self;
         let (mut places, Some(writes)) = (Vec::new(), pending.back()) else { return Vec::new() };
-        if let Some((tenant, names)) = &writes.names {
-            let symbols = symbols_mut(symbols, base, tenant, *last);
-            names.iter().for_each(|name| _ = symbols.intern(name));
+        if let Some((tenant, fresh)) = writes.texts.as_deref() {
+            symbols_mut(symbols, base, tenant, *last).add(fresh);
         }
         for (index, (id, profile)) in writes.profiles.iter().enumerate() {
             let replaced = profiles.insert(id.clone(), Touched { by: *last, value: index });
@@ -174,13 +177,17 @@ impl Overlay {
                 .map_or_else(|| base.profile(id), |place| written(pending, *last, place).map(Cow::Borrowed));
             let old = stored.as_deref();
             places.extend(replaced);
-            let usage =
-                usage.entry(id.tenant.clone()).or_insert_with(|| Touched { by: *last, value: base.usage(&id.tenant) });
+            let committed = || Touched { by: *last, value: profile_usage(base, &id.tenant) };
+            let usage = usage.entry(id.tenant.clone()).or_insert_with(committed);
             usage.by = *last;
             usage.value.replace(&id.customer.0, old, profile);
             if !profile.has_symbols_of(old) {
                 symbols_mut(symbols, base, &id.tenant, *last).replace_uses(old, profile);
             }
+        }
+
+        for touched in symbols.values_mut().filter(|touched| touched.value.has_unused()) {
+            Arc::make_mut(&mut touched.value).free_unused();
         }
         places
     }
@@ -247,7 +254,7 @@ impl Overlay {
             pending: VecDeque::new(),
             replaced: BTreeMap::new(),
             is_incomplete: true,
-            profiles: BTreeMap::new(),
+            profiles: HashMap::new(),
             usage: self.usage.clone(),
             keys: self.keys.clone(),
             accounts: self.accounts.clone(),
@@ -336,7 +343,12 @@ fn written<'a>(pending: &'a VecDeque<Box<Writes>>, last: Sequence, place: &Touch
     (!profile.is_empty()).then_some(profile)
 }
 
-/// Returns the pending names of a tenant, for the command `by` to change.
+/// Returns the room that a tenant's committed profiles take, without their names and words.
+fn profile_usage(base: &ShardState, tenant: &TenantId) -> Usage {
+    base.tenant(tenant).map(|tenant| tenant.usage).unwrap_or_default()
+}
+
+/// Returns the pending names and words of a tenant, for the command `by` to change.
 fn symbols_mut<'a>(
     pending: &'a mut BTreeMap<TenantId, Touched<Arc<Symbols>>>,
     base: &ShardState,
@@ -403,6 +415,10 @@ impl StateReader for View<'_> {
         self.find_profile(id)
     }
 
+    fn prefetch(&self, table: &ProfileTable) {
+        self.base.prefetch(table);
+    }
+
     fn account(&self, id: AccountId) -> Option<&EscrowAccount> {
         match self.overlay.accounts.get(&id) {
             Some(touched) => touched.value.as_ref(),
@@ -449,8 +465,10 @@ impl StateReader for View<'_> {
 
     fn usage(&self, tenant: &TenantId) -> Usage {
         let committed = self.base.usage(tenant);
-        let mut usage = self.overlay.usage.get(tenant).map_or(committed, |touched| touched.value);
-        usage[ShardTable::Names] = self.symbols(tenant).map_or(0, |symbols| symbols.names_in_use());
+        let pending = self.overlay.usage.get(tenant).map(|touched| touched.value);
+        let mut usage = pending.unwrap_or_else(|| profile_usage(self.base, tenant));
+        usage.add_texts(self.names_of(tenant));
+        usage[ShardTable::ReportBytes] = committed[ShardTable::ReportBytes];
         for kind in KeyKind::ALL {
             let pending = self.overlay.keys.get(&(tenant.clone(), kind)).map_or(0, BTreeMap::len);
             usage[kind.table()] = committed[kind.table()] + pending as u64;

@@ -13,6 +13,7 @@ use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::apply::Refusal;
+use crate::profile::command::table::ProfileTable;
 use crate::profile::records::report::ReportTable;
 use crate::profile::records::state::LogState;
 use crate::profile::slots::{Share, Slot, SlotKey, Slots};
@@ -65,7 +66,7 @@ pub(crate) struct Tenant {
     /// The tenant's key tables, indexed by [`KeyKind`].
     pub(crate) keys: [Arc<KeyTable>; KeyKind::ALL.len()],
     /// The room that the tenant's profiles take in each table.
-    usage: Usage,
+    pub(super) usage: Usage,
     /// The tenant's visitors, sorted by last visit. Excludes visitors who have only opt-outs.
     pub(crate) visitors: Set<(Timestamp, CustomerId), 64>,
     pub(crate) departed: Departed,
@@ -169,6 +170,7 @@ impl ShardState {
             let tables = self.tenants.iter_mut().flat_map(|tenant| &mut tenant.keys);
             tables.filter(|table| table.len() > 0).for_each(|table| Arc::make_mut(table).remove_slot(slot));
         }
+        self.tenants.iter_mut().for_each(|tenant| Arc::make_mut(&mut tenant.symbols).free_unused());
         self.chunks.retain(|slot| !slots.contains(slot));
         self.share.slots = self.share.slots.without(slots);
         self.find_keys_due();
@@ -217,6 +219,24 @@ impl ShardState {
             let visit = entry.open(digest);
             self.enqueue(digest, visit);
         }
+    }
+
+    /// Brings the profiles that several commands will change into the processor's cache. This changes no result.
+    pub fn prefetch_all<'a>(&self, customers: impl Iterator<Item = (&'a TenantId, &'a CustomerId)>) {
+        let places = customers.map(|(tenant, customer)| locate(self.share.key.digest(tenant, &customer.0)));
+        let tables = Vec::from_iter(places.filter_map(|(slot, hash)| Some((&self.chunks.get(slot)?.table, hash))));
+        prefetch(tables.iter().map(|(table, _)| table.len()));
+
+        // Each step follows one more pointer.
+        let entries = Vec::from_iter(tables.iter().filter_map(|(table, hash)| table.iter_hash(*hash).next()));
+        prefetch(entries.iter().map(|entry| entry.is_packed()));
+        prefetch(entries.iter().map(|entry| entry.first_byte()));
+
+        let open = || entries.iter().filter_map(|entry| entry.as_open());
+        let histories = || open().filter_map(|profile| profile.interactions.as_deref());
+        prefetch(open().map(|profile| profile.exposures.len()));
+        prefetch(histories().map(|history| (history.offers.weight(), history.lapsed.len(), history.receipts.start())));
+        prefetch(histories().map(|history| (history.outcomes.first().map(|first| first.at), history.answered.len())));
     }
 
     /// Adds an entry to a queue of open ones. If that queue is full, packs the entry that was added to it first.
@@ -472,10 +492,12 @@ impl ShardState {
             self.merging.remove(&(tenant, Box::from(customer)));
         }
 
-        let mut is_queued = false;
         match place {
             hashbrown::hash_table::Entry::Occupied(mut place) if !profile.is_empty() => {
                 place.get_mut().replace(digest, customer, profile);
+                if place.get().is_packed() {
+                    self.opened.forget(digest);
+                }
             }
             hashbrown::hash_table::Entry::Occupied(place) => {
                 self.profiles -= 1;
@@ -484,16 +506,12 @@ impl ShardState {
             hashbrown::hash_table::Entry::Vacant(_) if profile.is_empty() => {}
             hashbrown::hash_table::Entry::Vacant(place) => {
                 self.profiles += 1;
-                is_queued = profile.is_active();
-                place.insert(StoredEntry::new(tenant, digest, customer, profile, is_queued));
+                place.insert(StoredEntry::new(tenant, digest, customer, profile));
             }
         }
 
         if old_due != due {
             self.move_due(slot, hash, old_due, due);
-        }
-        if is_queued {
-            self.enqueue(digest, Visit::New);
         }
     }
 
@@ -575,6 +593,10 @@ impl StateReader for ShardState {
         self.find(id).map(StoredEntry::profile)
     }
 
+    fn prefetch(&self, table: &ProfileTable) {
+        self.prefetch_all(table.rows.iter().map(|row| (&table.tenant, &row.customer)));
+    }
+
     fn account(&self, id: AccountId) -> Option<&EscrowAccount> {
         self.escrow.accounts.get(&id)
     }
@@ -605,7 +627,7 @@ impl StateReader for ShardState {
     fn usage(&self, tenant: &TenantId) -> Usage {
         let Some(tenant) = self.tenant(tenant) else { return Usage::default() };
         let mut usage = tenant.usage;
-        usage[ShardTable::Names] = tenant.symbols.names_in_use();
+        usage.add_texts(&tenant.symbols);
         usage[ShardTable::ReportBytes] = tenant.report.bytes();
         KeyKind::ALL.into_iter().for_each(|kind| usage[kind.table()] = tenant.keys[kind as usize].len());
         usage

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
 use crate::codec::{DecodeError, decode, decode_next, encode, encode_stored};
-use crate::keys::{CapKey, Revision, Symbol, TenantId};
+use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::PIECE_BYTES;
 use crate::profile::command::handover::ParcelPart;
@@ -20,6 +20,7 @@ use crate::profile::store::entry::Entry;
 use crate::profile::store::key_table::{KeyKind, StoredKeys};
 use crate::profile::store::parcel::Parcel;
 use crate::profile::store::shard::{ShardState, Tenant};
+use crate::profile::store::symbols::TextTable;
 use crate::profile::tallies::counts::Counts;
 use crate::profile::tallies::departed::Cell;
 use crate::profile::tallies::evidence::{Evidence, Head, Period};
@@ -85,6 +86,11 @@ enum Piece {
         part: ReportPart,
     },
     Log(LogPart),
+    /// A tenant's dictionary, in symbol order.
+    Words {
+        tenant: u32,
+        words: Vec<Arc<str>>,
+    },
 }
 
 /// The reason why pieces cannot be restored to a shard.
@@ -156,13 +162,10 @@ impl ShardState {
                     state.tenants[number].evidence = Arc::new(Evidence::of_head(evidence));
                 }
                 Piece::Names { tenant, names } => {
-                    let symbols = Arc::make_mut(&mut state.restored(tenant)?.symbols);
-                    for name in names {
-                        if symbols.find(&name).is_some() {
-                            return Err(RestoreError::Broken("a name appears twice in a tenant's name table"));
-                        }
-                        symbols.push(name);
-                    }
+                    restore_texts(&mut Arc::make_mut(&mut state.restored(tenant)?.symbols).names, names)?;
+                }
+                Piece::Words { tenant, words } => {
+                    restore_texts(&mut Arc::make_mut(&mut state.restored(tenant)?.symbols).words, words)?;
                 }
                 Piece::Keys { tenant, kind, parts } => {
                     let table = Arc::make_mut(&mut state.restored(tenant)?.keys[kind as usize]);
@@ -223,10 +226,8 @@ impl ShardState {
     fn restore_profiles(&mut self, count: usize, mut bytes: &[u8]) -> Result<(), RestoreError> {
         for number in 0..count {
             let mut entry: Entry = decode_next(&mut bytes).ok_or(RestoreError::Broken("a profile is damaged"))?;
-            let names = self.restored(entry.tenant)?.symbols.names();
-            let is_known = |symbol: Symbol| names.get(symbol.0 as usize).is_some_and(|name| !name.is_empty());
-            if entry.profile.is_empty() || !entry.profile.symbols().all(is_known) {
-                return Err(RestoreError::Broken("a profile is empty or refers to an unknown name"));
+            if entry.profile.is_empty() || !self.restored(entry.tenant)?.symbols.covers(&entry.profile) {
+                return Err(RestoreError::Broken("a profile is empty or refers to an unknown name or text"));
             }
             if !entry.profile.all_values().all(Values::is_sound) {
                 return Err(RestoreError::Broken("the values of a profile are damaged"));
@@ -265,6 +266,16 @@ impl ShardState {
     }
 }
 
+fn restore_texts(table: &mut TextTable, texts: Vec<Arc<str>>) -> Result<(), RestoreError> {
+    for text in texts {
+        if table.find(&text).is_some() {
+            return Err(RestoreError::Broken("a text appears twice in a tenant's names or dictionary"));
+        }
+        table.push(text);
+    }
+    Ok(())
+}
+
 /// Splits `items` into batches that weigh at most [`PIECE_BYTES`]. A heavier item is a batch of its own.
 fn batches<T>(items: impl IntoIterator<Item = T>, weight: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let mut batches: Vec<Vec<T>> = Vec::new();
@@ -293,6 +304,8 @@ fn pieces_of(tenant: &Tenant, number: u32) -> impl Iterator<Item = Piece> {
     let mut pieces = vec![Piece::Tenant { id: tenant.id.clone(), evidence }];
     let names = batches(tenant.symbols.names().iter().cloned(), |name| size_of::<Arc<str>>() + name.len());
     pieces.extend(names.into_iter().map(|names| Piece::Names { tenant: number, names }));
+    let words = tenant.symbols.words.all();
+    pieces.extend((!words.is_empty()).then(|| Piece::Words { tenant: number, words: words.to_vec() }));
     let parts = parts.map(move |(period, part)| Piece::Evidence { tenant: number, period, part });
     let departed: Vec<_> = tenant.departed.0.into_iter().map(|(cell, tally)| (*cell, *tally)).collect();
     pieces.extend(departed.chunks(ITEMS_PER_PIECE).map(|sums| Piece::Departed { tenant: number, sums: sums.to_vec() }));

@@ -137,7 +137,7 @@ impl ShardState {
             for (symbol, value) in profile.all_values().flat_map(Values::iter) {
                 used += 1;
                 let Some(probes) = of_values.get(&symbol) else { continue };
-                let value = &value.unpack();
+                let value = &value.unpack(&symbols.words);
                 for (index, condition) in probes {
                     let result = &mut survey.results[*index];
                     match condition {

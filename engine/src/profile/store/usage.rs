@@ -8,6 +8,7 @@ use crate::limits::OPT_OUTS_PER_ENTRY;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::state::Profile;
 use crate::profile::store::key_table::{KEY_BYTES, KeyKind};
+use crate::profile::store::symbols::Symbols;
 
 /// The number of entries or bytes that a tenant uses in each [`ShardTable`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -33,6 +34,12 @@ impl Usage {
         let keys: u64 = KeyKind::ALL.into_iter().map(|kind| self[kind.table()]).sum();
         let profiles = [ShardTable::ProfileBytes, ShardTable::DecisionKeyBytes, ShardTable::VisitorBytes];
         keys * KEY_BYTES + profiles.into_iter().map(|table| self[table]).sum::<u64>()
+    }
+
+    /// Adds a tenant's names and dictionary to the usage of its profiles.
+    pub(super) fn add_texts(&mut self, symbols: &Symbols) {
+        self[ShardTable::Names] = symbols.names.in_use() as u64;
+        self[ShardTable::ProfileBytes] += symbols.words.bytes() as u64;
     }
 
     /// Updates the usage when profile `old` is replaced by `new`. O(values of both profiles).

@@ -1,5 +1,7 @@
 //! Writes to a shard's committed state. Commands use them only when they can no longer be refused.
 
+use std::borrow::Borrow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
@@ -10,6 +12,7 @@ use crate::profile::state::Profile;
 use crate::profile::store::access::{ProfileId, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::shard::{ShardState, Tenant};
+use crate::profile::store::symbols::FreshTexts;
 use crate::time::{Day, Timestamp};
 
 impl ShardState {
@@ -44,12 +47,27 @@ impl ShardState {
 
     /// Stores a profile, or deletes it if it is empty.
     pub fn put_profile(&mut self, id: &ProfileId, profile: Profile) {
-        if profile.is_empty() && !self.numbers.contains_key(&id.tenant) {
-            return;
+        self.put_profiles([(id, profile)]);
+    }
+
+    /// Stores the profiles of one command, and then frees the names and words that they have left unused.
+    pub(crate) fn put_profiles(&mut self, profiles: impl IntoIterator<Item = (impl Borrow<ProfileId>, Profile)>) {
+        let mut with_unused = BTreeSet::new();
+        for (id, profile) in profiles {
+            let id = id.borrow();
+            if profile.is_empty() && !self.numbers.contains_key(&id.tenant) {
+                continue;
+            }
+
+            let tenant = self.number_of(&id.tenant);
+            let digest = self.share.key.digest(&id.tenant, &id.customer.0);
+            self.put_entry(tenant, digest, &id.customer.0, profile);
+            with_unused.extend(self.tenants[tenant as usize].symbols.has_unused().then_some(tenant));
         }
-        let tenant = self.number_of(&id.tenant);
-        let digest = self.share.key.digest(&id.tenant, &id.customer.0);
-        self.put_entry(tenant, digest, &id.customer.0, profile);
+
+        for tenant in with_unused {
+            Arc::make_mut(&mut self.tenants[tenant as usize].symbols).free_unused();
+        }
     }
 
     /// Stores an escrow account.
@@ -64,11 +82,12 @@ impl ShardState {
 
     /// Assigns symbols to new names.
     pub fn intern(&mut self, tenant: &TenantId, names: &[Arc<str>]) {
+        self.add_texts(tenant, &FreshTexts { names: names.to_vec(), words: Vec::new() });
+    }
+
+    pub(crate) fn add_texts(&mut self, tenant: &TenantId, fresh: &FreshTexts) {
         let number = self.number_of(tenant);
-        let symbols = Arc::make_mut(&mut self.tenants[number as usize].symbols);
-        for name in names {
-            symbols.intern(name);
-        }
+        Arc::make_mut(&mut self.tenants[number as usize].symbols).add(fresh);
     }
 
     /// Updates a tenant's tallies.

@@ -363,7 +363,7 @@ impl Full {
                 let shown = Dimensions { offer: OfferKey(index), ..Dimensions::default() }.at(ago(many - index));
                 OutcomeFact::new(shown, IMPRESSION, None, until)
             };
-            interactions.offers.change_outcomes(|list| list.extend((0..many).map(outcome)));
+            interactions.offers.outcomes.extend((0..many).map(outcome));
             interactions.lapsed.extend((0..many).map(|index| Lapsed {
                 decision: DecisionId((index % many).into()),
                 rank: 1,
@@ -408,7 +408,10 @@ fn a_profile_at_every_limit_can_be_read_again() {
 
     let values = VALUE_BYTES_PER_PROFILE / size_of::<Value>() - 100;
     profile.attributes = [(Symbol(0), Value::list(vec![Value::Null; values]))].into_iter().collect();
-    assert!((VALUE_BYTES_PER_PROFILE * 9 / 10..=VALUE_BYTES_PER_PROFILE).contains(&profile.value_weight()));
+    assert!(
+        (VALUE_BYTES_PER_PROFILE * 9 / 10..=VALUE_BYTES_PER_PROFILE)
+            .contains(&profile.value_weight(&Default::default()))
+    );
     assert!(decoded_size(&profile) <= profile.weight());
     let mut state = ShardState::new();
     state.intern(&ann().tenant, &[Arc::from("list")]);
@@ -584,7 +587,8 @@ fn a_long_history_keeps_each_impression_outcome_and_joined_proposition() {
     assert_eq!(after.exposures.len(), before.exposures.len() + 10);
     assert!(after.exposures.iter().take(before.exposures.len()).eq(before.exposures.iter()));
     assert!(after.outcomes().starts_with(before.outcomes()));
-    assert!(after.offer_facts().propositions().starts_with(before.offer_facts().propositions()));
+    let earlier = before.offer_facts().propositions();
+    assert!(after.offer_facts().propositions().iter().take(earlier.len()).eq(earlier.iter()));
 }
 
 #[test]

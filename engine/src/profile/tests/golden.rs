@@ -14,6 +14,7 @@ use crate::profile::command::decision::{
     Arm, Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks, SlotOutcome,
 };
 use crate::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
+use crate::profile::command::table::{ProfileTable, TableBuilder};
 use crate::profile::command::*;
 use crate::profile::ledger::event_log::EventBody;
 use crate::profile::records::{DecisionFacts, LoggedSelection};
@@ -26,7 +27,7 @@ use crate::profile::tallies::phases::{Contest, Phase, Side};
 use crate::profile::tallies::receptions::{FeatureBins, Groups};
 use crate::profile::tallies::strata::Stratum;
 use crate::time::{Span, Timestamp};
-use crate::value::Value;
+use crate::value::{Scalar, Value};
 
 const STRATUM: Stratum = Stratum { model: Some(ModelKey(5)), number: 9, outcome: OutcomeKey(1) };
 
@@ -77,6 +78,15 @@ fn answer(takes: Vec<CapTake>) -> FirstAnswer {
         explanation: None,
     };
     FirstAnswer { decision, contended: false, metrics: Vec::new() }
+}
+
+/// Returns a table that puts a text into the dictionary.
+fn table(tenant: &TenantId) -> ProfileTable {
+    let mut table = TableBuilder::default();
+    let gold = |name| (name, Scalar::Text("gold".into()));
+    table.add("cy", Some(&[("age", Scalar::Number(7.0)), gold("tier"), gold("card")]), None);
+    table.add("di", Some(&[gold("tier"), gold("card")]), Some(&["vip".to_owned()]));
+    table.finish(tenant, false)
 }
 
 /// One of each, in the order in which they make a small state.
@@ -234,6 +244,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
                 }),
             },
         ),
+        ("PatchProfiles", ShardOp::PatchProfiles(Arc::new(table(&tenant)))),
         (
             "DeleteProfile",
             ShardOp::DeleteProfile { tenant, customer: CustomerId::new("bob"), unlinked: vec![MergeId(7)] },

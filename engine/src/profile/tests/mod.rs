@@ -8,4 +8,5 @@ mod golden;
 mod interleavings;
 mod merged;
 mod scenarios;
+mod tables;
 mod weights;

@@ -124,7 +124,8 @@ impl Scene {
 
     pub fn has(&mut self, name: &str, value: Value) -> &mut Self {
         let symbol = self.symbols.intern(name);
-        self.profile.attributes = self.profile.attributes.unpacked().chain([(symbol, value)]).collect();
+        self.profile.attributes =
+            self.profile.attributes.unpacked(&self.symbols.words).chain([(symbol, value)]).collect();
         self
     }
 

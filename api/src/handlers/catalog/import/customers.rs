@@ -5,14 +5,13 @@ use std::mem::take;
 
 use proffer_engine::catalog::change_sets::Subject;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
-use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::value::Value;
 
 use super::body::Kind;
 use super::history;
 use super::plan::Plan;
-use super::profile_lines::{read_profile, read_profiles};
+use super::profile_lines::{Profiles, read_profile, read_profiles};
 use crate::auth::access::{LOAD, WRITE, allows, check_imports_customers};
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::rows::{self, Rows};
@@ -33,7 +32,7 @@ pub(super) struct CustomerData {
 enum Writes {
     /// Lines that are not checked yet.
     Unchecked(Kind),
-    Profiles(Vec<(CustomerId, ProfilePatch)>),
+    Profiles(Profiles),
     OptOuts(OptOuts),
     History(history::Planned),
     /// Rows of the named schema. They are validated again when they are written.
@@ -71,8 +70,8 @@ impl Plan {
     ) -> Result<(), Problem> {
         self.check_request(ctx, &kind)?;
         let (lines, skipped, writes) = if kind == Kind::Profiles {
-            let (lines, patches) = read_profiles(ctx, body, self.dry_run, &mut self.bad, pace)?;
-            (lines, 0, Writes::Profiles(patches))
+            let (lines, profiles) = read_profiles(ctx, body, self.dry_run, &mut self.bad, pace)?;
+            (lines, 0, Writes::Profiles(profiles))
         } else {
             let (lines, planned) = history::read(ctx, body, self.dry_run, &mut self.bad, pace);
             (lines, planned.skipped, Writes::History(planned))
@@ -138,7 +137,9 @@ impl Plan {
         data.writes = match kind {
             Kind::Profiles => {
                 let paced = data.lines.iter().inspect(|_| pace());
-                Writes::Profiles(paced.filter_map(|line| read_profile(ctx, line, replace, bad)).collect())
+                Writes::Profiles(Profiles::Patches(
+                    paced.filter_map(|line| read_profile(ctx, line, replace, bad)).collect(),
+                ))
             }
             Kind::OptOuts => {
                 let opt_outs = read_opt_outs(live, after, &data.lines, ctx.query.flag("skipErased")?, bad, pace);
@@ -221,8 +222,13 @@ impl Plan {
         let result = &mut self.results[batch];
         let kind = self.names_kinds.then_some(result.kind.as_str());
         match writes {
-            Writes::Profiles(patches) => {
-                let written = ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline).await;
+            Writes::Profiles(profiles) => {
+                let written = match profiles {
+                    Profiles::Table(table) => ctx.handle().patch_table(table, ctx.deadline).await,
+                    Profiles::Patches(patches) => {
+                        ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline).await
+                    }
+                };
                 written.map_err(|error| part_written(error, kind, &lines))?;
             }
             Writes::OptOuts(opt_outs) => result.unchanged += write_opt_outs(ctx, opt_outs, kind, &lines).await?,

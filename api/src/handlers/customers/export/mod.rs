@@ -257,7 +257,7 @@ impl<'a> Names<'a> {
 
     fn decisions(&self, interactions: &InteractionHistory) -> Vec<Decision<'a>> {
         let mut decisions: BTreeMap<DecisionId, Decision<'a>> = BTreeMap::new();
-        for proposition in interactions.offers.propositions() {
+        for proposition in interactions.offers.propositions().iter() {
             let decision = decisions.entry(proposition.decision).or_insert_with(|| Decision {
                 decision: decision_id(proposition.decision),
                 at: iso(proposition.shown.at()),
@@ -269,7 +269,7 @@ impl<'a> Names<'a> {
             decision.offer_ids.push(self.offer(proposition.shown.offer));
         }
 
-        for fact in interactions.offers.outcomes() {
+        for fact in interactions.offers.outcomes().iter() {
             let Some((decision, rank)) = fact.proposition() else { continue };
             let Some(decision) = decisions.get_mut(&decision) else { continue };
 
@@ -278,7 +278,7 @@ impl<'a> Names<'a> {
             decision.outcomes.extend(outcomes.map(|outcome| DecisionOutcome { rank, outcome: self.outcome(outcome) }));
         }
 
-        for lapsed in &interactions.lapsed {
+        for lapsed in interactions.lapsed.iter() {
             if let Some(decision) = decisions.get_mut(&lapsed.decision) {
                 decision.lapsed_ranks.insert(lapsed.rank);
             }

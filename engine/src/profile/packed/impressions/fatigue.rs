@@ -51,20 +51,25 @@ impl Impressions {
         let weight = |seen: Exposure| decay(now.since_ms(seen.at()), half_life_ms);
         let of_open: f64 = self.open.iter().copied().filter(is_counted).map(weight).sum();
 
-        match self.sealed.as_deref().filter(|sealed| sealed.last_at() > own_after) {
+        match self.sealed.as_deref().filter(|sealed| sealed.last_at > own_after) {
             None => of_open,
             // A merge can bring impressions from a clock that is ahead.
-            Some(sealed) if now < sealed.last_at() => self.of_offer(offer).filter(is_counted).map(weight).sum(),
+            Some(sealed) if now < sealed.last_at => self.of_offer(offer).filter(is_counted).map(weight).sum(),
             Some(sealed) => {
-                let sum = sealed.decayed_sum(offer, half_life_ms, &after);
-                of_open + sum * decay(now.since_ms(sealed.last_at()), half_life_ms)
+                let sum = sealed.decayed_sum((offer, own_after), half_life_ms, &after);
+                of_open + sum * decay(now.since_ms(sealed.last_at), half_life_ms)
             }
         }
     }
 }
 
 impl Sealed {
-    fn decayed_sum(&self, offer: OfferKey, half_life_ms: f64, after: &dyn Fn(OfferKey) -> Timestamp) -> f64 {
+    fn decayed_sum(
+        &self,
+        (offer, own_after): (OfferKey, Timestamp),
+        half_life_ms: f64,
+        after: &dyn Fn(OfferKey) -> Timestamp,
+    ) -> f64 {
         let mut sums = self.sums.lock();
         if sums.is_empty() {
             // Most offers have the tenant's half-life, so one pass serves them all.
@@ -72,7 +77,7 @@ impl Sealed {
         }
 
         let Ok(place) = sums.binary_search_by_key(&offer, |known| known.offer) else { return 0.0 };
-        if sums[place].half_life_ms != half_life_ms || sums[place].after != after(offer) {
+        if sums[place].half_life_ms != half_life_ms || sums[place].after != own_after {
             sums[place] = self.add_up([offer].into_iter(), half_life_ms, after)[0];
         }
         sums[place].sum
@@ -92,7 +97,7 @@ impl Sealed {
         let place_of = |offer| sums.binary_search_by_key(&offer, |known| known.offer).ok();
         let places = Vec::from_iter(self.kinds.iter().map(|kind| place_of(kind.as_ref()?.last.offer)));
 
-        let anchor = self.last_at();
+        let anchor = self.last_at;
         for row in self.rows_since(anchor.plus_ms(-reach_ms(half_life_ms))) {
             if let Some(known) = places[row.kind].map(|place| &mut sums[place]).filter(|known| row.at > known.after) {
                 known.sum += decay(anchor.since_ms(row.at), half_life_ms);

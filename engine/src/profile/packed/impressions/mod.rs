@@ -28,7 +28,7 @@ const OPEN_MAX: usize = 32;
 const CHUNK_MAX: usize = 128;
 
 /// The size of [`Sealed`] in its `Arc`. Replicas must agree on weights, and the size of a mutex depends on the platform.
-const SEALED_BYTES: usize = 112;
+const SEALED_BYTES: usize = 128;
 
 const EARLIEST: Timestamp = Timestamp(i64::MIN);
 
@@ -46,6 +46,9 @@ struct Sealed {
     /// The kinds that the rows refer to. `None` is a free place.
     kinds: Vec<Option<Kind>>,
     chunks: Vec<Chunk>,
+    /// The times of the oldest and the newest row, which every command reads.
+    first_at: Timestamp,
+    last_at: Timestamp,
     /// The number of rows in all chunks.
     length: usize,
     /// The weight of all chunks, in bytes.
@@ -106,12 +109,12 @@ impl Impressions {
 
     /// Returns the time of the oldest impression. O(1).
     pub fn first_at(&self) -> Option<Timestamp> {
-        self.chunks().first().map(Chunk::first_at).or_else(|| self.open.first().map(Exposure::at))
+        self.sealed.as_ref().map(|sealed| sealed.first_at).or_else(|| self.open.first().map(Exposure::at))
     }
 
     /// Returns the time of the newest impression. O(1).
     pub fn last_at(&self) -> Option<Timestamp> {
-        self.open.last().map(Exposure::at).or_else(|| self.chunks().last().map(Chunk::last_at))
+        self.open.last().map(Exposure::at).or_else(|| self.sealed.as_ref().map(|sealed| sealed.last_at))
     }
 
     /// Returns all impressions, oldest first.
@@ -155,7 +158,8 @@ impl Impressions {
 
     /// Returns an upper bound on the number of impressions from the time `start` on. It decodes no chunk.
     pub(crate) fn len_since_max(&self, start: Timestamp) -> usize {
-        let chunks = self.chunks().iter().rev().take_while(|chunk| chunk.last_at() >= start);
+        let recent = self.sealed.as_ref().filter(|sealed| sealed.last_at >= start);
+        let chunks = recent.iter().flat_map(|sealed| &sealed.chunks).rev().take_while(|chunk| chunk.last_at() >= start);
         self.open.len() + chunks.map(Chunk::len).sum::<usize>()
     }
 
@@ -178,7 +182,7 @@ impl Impressions {
 
     /// Adds an impression after all that are not newer. It rewrites at most one chunk.
     pub fn insert(&mut self, seen: Exposure) {
-        if let Some(sealed) = self.sealed.as_mut().filter(|sealed| seen.at() < sealed.last_at()) {
+        if let Some(sealed) = self.sealed.as_mut().filter(|sealed| seen.at() < sealed.last_at) {
             return Arc::make_mut(sealed).insert(&[seen]);
         }
 
@@ -217,7 +221,7 @@ impl Impressions {
     }
 
     fn remove_between(&mut self, from: Timestamp, through: Timestamp, mut goes: impl FnMut(&Exposure) -> bool) {
-        if let Some(sealed) = self.sealed.as_mut().filter(|sealed| from <= sealed.last_at()) {
+        if let Some(sealed) = self.sealed.as_mut().filter(|sealed| from <= sealed.last_at) {
             Arc::make_mut(sealed).remove_between(from, through, &mut goes);
         }
         self.sealed.take_if(|sealed| sealed.chunks.is_empty());
@@ -235,6 +239,8 @@ impl Sealed {
     }
 
     fn measure(&mut self) {
+        self.first_at = self.chunks.first().map_or(EARLIEST, Chunk::first_at);
+        self.last_at = self.chunks.last().map_or(EARLIEST, Chunk::last_at);
         self.length = self.chunks.iter().map(Chunk::len).sum();
         self.chunk_bytes = self.chunks.iter().map(Chunk::weight).sum();
     }
@@ -248,10 +254,6 @@ impl Sealed {
 
     fn kinds(&self) -> impl Iterator<Item = Kind> {
         self.kinds.iter().flatten().copied()
-    }
-
-    fn last_at(&self) -> Timestamp {
-        self.chunks.last().map_or(EARLIEST, Chunk::last_at)
     }
 
     fn weight(&self) -> usize {
@@ -307,7 +309,7 @@ impl Sealed {
     }
 
     fn remove_between(&mut self, from: Timestamp, through: Timestamp, goes: &mut dyn FnMut(&Exposure) -> bool) {
-        let anchor = self.last_at();
+        let anchor = self.last_at;
         let first = self.chunks.partition_point(|chunk| chunk.last_at() < from);
         let end = self.chunks.partition_point(|chunk| chunk.first_at() <= through).max(first);
 
@@ -410,7 +412,7 @@ impl<C> Decode<C> for Impressions {
         let sealed = Option::<Arc<Sealed>>::decode(decoder)?;
         let open = Box::<[Exposure]>::decode(decoder)?;
 
-        let times = sealed.iter().map(|sealed| sealed.last_at()).chain(open.iter().map(Exposure::at));
+        let times = sealed.iter().map(|sealed| sealed.last_at).chain(open.iter().map(Exposure::at));
         if !times.is_sorted() || sealed.as_ref().is_some_and(|sealed| !sealed.is_sound()) {
             return Err(DecodeError::Other("the impressions of a profile contradict each other"));
         }

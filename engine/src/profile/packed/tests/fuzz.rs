@@ -15,7 +15,7 @@ fn damaged_values(bytes: &[u8]) {
     choices.damage(&mut bytes);
 
     let Ok(read) = decode::<Values>("values", &bytes) else { return };
-    let count = read.unpacked().count();
+    let count = read.unpacked(&TextTable::default()).count();
     assert!(!read.is_sound() || count == read.len());
 }
 

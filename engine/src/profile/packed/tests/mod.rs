@@ -12,6 +12,7 @@ use crate::codec::{decode, encode, encoded_len};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, Symbol};
 use crate::primitives::counting::Window;
 use crate::profile::state::Exposure;
+use crate::profile::store::symbols::TextTable;
 use crate::time::{DAY_MS, HOUR_MS, SECOND_MS, Span, Timestamp};
 use crate::value::Value;
 
@@ -133,13 +134,14 @@ proptest! {
     fn packed_values_give_back_the_same_bits(values in prop::collection::btree_map(0..2_000_u32, value(), 0..12)) {
         let values = Vec::from_iter(values.into_iter().map(|(symbol, value)| (Symbol(symbol), value)));
         let packed = Values::from_iter(values.iter().rev().cloned());
-        prop_assert_eq!(encode(&Vec::from_iter(packed.unpacked())), encode(&values));
+        let words = &TextTable::default();
+        prop_assert_eq!(encode(&Vec::from_iter(packed.unpacked(words))), encode(&values));
         prop_assert_eq!(packed.len(), values.len());
         prop_assert!(packed.is_sound());
 
         for ((symbol, value), (_, in_place)) in values.iter().zip(packed.iter()) {
-            prop_assert_eq!(packed.get(*symbol), Some(value.clone()));
-            prop_assert_eq!(in_place.encoded_len(), encoded_len(value));
+            prop_assert_eq!(packed.get(*symbol, words), Some(value.clone()));
+            prop_assert_eq!(in_place.encoded_len(words), encoded_len(value));
         }
     }
 

@@ -5,6 +5,7 @@ use crate::codec::{decode, encode};
 use crate::limits::ATTRIBUTE_BYTES;
 use crate::profile::apply::{are_segments_storable, are_values_storable};
 use crate::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
+use crate::profile::command::table::TableBuilder;
 
 /// Both in one shard; what becomes of each step.
 fn merge_within(state: &mut ShardState, now: Timestamp, merge: u64, from: &str, into: &str) -> Result<(), Refusal> {
@@ -45,7 +46,7 @@ fn the_known_profiles_attributes_win_the_others_fill_gaps_and_segments_unite() {
     merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
     let profile = state.profile(&id("ann")).unwrap();
     let names = state.symbols(&id("ann").tenant).unwrap();
-    let attribute = |name| profile.attributes.get(names.find(name).unwrap()).unwrap();
+    let attribute = |name| profile.attributes.get(names.find(name).unwrap(), &names.words).unwrap();
     assert_eq!(["age", "device", "income"].map(attribute), [41.0, 2.0, 9.0].map(Value::Number));
     assert_eq!(profile.segments.len(), 3);
 }
@@ -484,4 +485,18 @@ fn a_merged_id_refuses_a_new_order_rather_than_forget_an_old_one() {
     let refusal = Outcome::Refused(OrderError::TooManyMoved.into());
     assert_eq!(remember(ORDERS_PER_PROFILE..ORDERS_PER_PROFILE + 1), refusal);
     assert_eq!(remember(0..1), Outcome::Done, "a repeat or a refund needs no room");
+}
+
+#[test]
+fn a_table_does_not_wait_for_a_merge_of_one_of_its_rows() {
+    let mut state = ShardState::new();
+    run(&mut state, START, put("a", &[("age", 1.0)], &[]));
+    run(&mut state, START, step("b", MERGE, expect("a")));
+    run(&mut state, START, step("a", MERGE, seal("b")));
+
+    let mut table = TableBuilder::default();
+    table.add("a", None, None);
+    let op = ShardOp::PatchProfiles(table.finish(&id("a").tenant, false).into());
+
+    assert_eq!(run(&mut state, START, op), Outcome::Refused(Refusal::NeedsSingleRows));
 }

@@ -129,12 +129,12 @@ fn the_form_of_a_profile_changes_no_result_and_few_profiles_stay_open() {
         took(fixture.taking(Take { tenant, customer, ..fixture.take(decision, shown) }));
         fixture.wait(1);
     }
-    let expected = Vec::from_iter(ids[..10].iter().chain(&ids[PROFILES - OPEN_NEWCOMERS_PER_SLOT..]));
+    let expected = Vec::from_iter(ids[..10].iter().chain(&ids[15 - OPEN_NEWCOMERS_PER_SLOT..15]));
     assert_eq!(Vec::from_iter(ids.iter().filter(|id| is_open(&fixture.state, id))), expected);
 
     let mut other = fixture.state.clone();
     ids[10..50].iter().for_each(|id| other.open(&id.tenant, &id.customer));
-    assert_eq!([9, 14, 15].map(|place| is_open(&other, &ids[place])), [true, true, false]);
+    assert_eq!([9, 12, 15].map(|place| is_open(&other, &ids[place])), [true, true, false]);
     assert!(ids.iter().filter(|id| is_open(&other, id)).count() <= OPEN_FREQUENT_PER_SLOT + OPEN_NEWCOMERS_PER_SLOT);
     assert_eq!(other.hash(), fixture.state.hash());
 

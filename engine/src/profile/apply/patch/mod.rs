@@ -1,19 +1,26 @@
-//! Applies a [`ProfilePatch`].
+//! Applies a [`ProfilePatch`], or a table of them.
+
+pub(super) mod names;
+mod table;
 
 use std::collections::BTreeSet;
 
 use crate::expr::compare::fold_case;
 use crate::keys::{CustomerId, Symbol, TenantId};
-use crate::limits::INTERACTIONS_PER_PROFILE;
+use crate::limits::{ATTRIBUTE_BYTES, INTERACTIONS_PER_PROFILE};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal, Responded};
 use crate::profile::command::patch::{ProfilePatch, SetPatch};
 use crate::profile::command::trust::Trust;
-use crate::profile::packed::values::{PackedValue, Values};
+use crate::profile::packed::values::{PackedValue, Values, sort_distinct};
 use crate::profile::state::Profile;
 use crate::profile::state::write_times::WriteTime;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::KeyKind;
+use crate::profile::store::symbols::TextTable;
+
+/// The most bytes that the encoding of a length below [`ATTRIBUTE_BYTES`] takes.
+const LENGTH_BYTES_MAX: usize = 3;
 
 impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn patch(
@@ -29,10 +36,26 @@ impl<L: StateReader> Draft<'_, L> {
             }
             self.keep_answer(KeyKind::Event, &id, call, Responded::default());
         }
+
         let mut profile = self.open_active(&id)?;
         let mut names = Names::of(self.reader(), tenant);
-        let damaged = || Refusal::Malformed("cannot decode the values of a patch; report this as a bug".to_owned());
         let mut values = patch.attributes.read().ok_or_else(damaged)?;
+        values.iter_mut().for_each(|(_, value)| *value = value.shortened(names.words()));
+        self.patch_profile(&mut profile, patch, values, &mut names)?;
+
+        self.writes.texts = names.fresh();
+        self.store_profile(id, profile);
+        Ok(())
+    }
+
+    /// Applies `patch` to `profile`, with `values` in place of the patch's attributes.
+    fn patch_profile(
+        &self,
+        profile: &mut Profile,
+        patch: &ProfilePatch,
+        mut values: Vec<(&str, PackedValue<'_>)>,
+        names: &mut Names<'_>,
+    ) -> Result<(), Refusal> {
         if let Some(at) = patch.as_of {
             let stored = Vec::from_iter(profile.attributes.symbols());
             values.retain(|(name, _)| {
@@ -52,14 +75,13 @@ impl<L: StateReader> Draft<'_, L> {
         if patch.clear_attributes {
             profile.attributes = Values::default();
         }
-        // A patch is measured as a profile's attributes are.
         let is_known_to_fit =
-            profile.attributes.is_empty() && patch.segments.add.is_empty() && !patch.attributes.is_too_large();
+            profile.attributes.is_empty() && patch.segments.add.is_empty() && is_small(&values, names.words());
         if !values.is_empty() {
-            profile.attributes = profile.attributes.patched(&by_symbol(values, &mut names)?, patch.clear_attributes);
+            profile.attributes = profile.attributes.patched(&by_symbol(values, names)?, patch.clear_attributes);
         }
         if patch.segments != SetPatch::default() {
-            profile.segments = patch.segments_of(&profile, &mut names)?;
+            profile.segments = patch.segments_of(profile, names)?;
         }
         if patch.opt_outs != SetPatch::default() {
             let interactions = profile.interactions.get_or_insert_default();
@@ -67,16 +89,26 @@ impl<L: StateReader> Draft<'_, L> {
             patch.opt_outs.add.iter().for_each(|opt_out| interactions.bar(*opt_out));
         }
 
-        if has_grown && profile.has_too_many_values() || profile.opt_outs().len() > INTERACTIONS_PER_PROFILE {
+        if has_grown && profile.has_too_many_values(names.words())
+            || profile.opt_outs().len() > INTERACTIONS_PER_PROFILE
+        {
             return Err(Refusal::ProfileTooLarge);
         }
         if has_grown && !is_known_to_fit {
-            names.check_bytes(&profile)?;
+            names.check_bytes(profile)?;
         }
-        self.writes.names = names.fresh();
-        self.store_profile(id, profile);
         Ok(())
     }
+}
+
+fn damaged() -> Refusal {
+    Refusal::Malformed("cannot decode the values of a patch; report this as a bug".to_owned())
+}
+
+/// Returns true if these values alone are certainly within the size of a profile's attributes.
+fn is_small(values: &[(&str, PackedValue<'_>)], words: &TextTable) -> bool {
+    let bytes = values.iter().map(|(name, value)| LENGTH_BYTES_MAX + name.len() + value.encoded_len(words));
+    LENGTH_BYTES_MAX + bytes.sum::<usize>() <= ATTRIBUTE_BYTES
 }
 
 /// Returns the changes sorted by symbol, without the removals of unknown names. If a name occurs twice, its last value wins.
@@ -92,13 +124,7 @@ fn by_symbol<'a>(
         changes.extend(symbol.map(|symbol| (symbol, value)));
     }
 
-    changes.sort_by_key(|(symbol, _)| *symbol);
-    changes.dedup_by(|later, kept| {
-        if later.0 == kept.0 {
-            *kept = *later;
-        }
-        later.0 == kept.0
-    });
+    sort_distinct(&mut changes);
     Ok(changes)
 }
 

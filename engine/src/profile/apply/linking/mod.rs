@@ -76,7 +76,7 @@ impl<L: StateReader> Draft<'_, L> {
         self.withdraw(id, profile, &mut outcome, &mut spare);
         self.return_spare(spare);
 
-        profile.interactions.get_or_insert_default().offers.change_outcomes(|list| _ = list.remove(index));
+        profile.interactions.get_or_insert_default().offers.outcomes.replace(vec![(index, None)]);
         let joined = self.relink(id, profile, offer, (before, None), &mut Responded::default());
         self.return_spare(joined.spare);
         outcome
@@ -161,16 +161,14 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let facts = &mut profile.interactions.get_or_insert_default().offers;
-        if !changed.is_empty() || links.iter().any(|link| link.is_superseded) {
-            facts.change_outcomes(|list| {
-                changed.into_iter().for_each(|(link, outcome)| list[link.index] = outcome);
-                links.iter().rev().filter(|link| link.is_superseded).for_each(|link| _ = list.remove(link.index));
-            });
-        }
+        changed.retain(|(link, outcome)| !link.is_superseded && facts.outcomes[link.index] != *outcome);
+        let updates = changed.into_iter().map(|(link, outcome)| (link.index, Some(outcome)));
+        let removals = links.iter().filter(|link| link.is_superseded).map(|link| (link.index, None));
+        facts.outcomes.replace(updates.chain(removals).collect());
 
         let after = labels(facts.outcomes_of(offer));
-        let propositions: BTreeSet<PropositionId> = after.keys().map(|(proposition, _)| *proposition).collect();
-        facts.mark_joined(offer, |proposition| propositions.contains(&proposition));
+        let has_label = |id| after.range((id, OutcomeKey(0))..=(id, OutcomeKey(u16::MAX))).next().is_some();
+        facts.mark_joined(offer, has_label);
 
         let gained = || after.iter().filter(|(label, _)| !before.contains_key(label));
         joined.newly_shown = gained().find(|((_, outcome), _)| *outcome == IMPRESSION).map(|((shown, _), _)| *shown);
@@ -208,7 +206,8 @@ impl<L: StateReader> Draft<'_, L> {
                 let is_own = |own: &&OutcomeFact| {
                     own.order == NonZeroU64::new(before.hash) && (own.shown.offer, own.outcome) == claim.subject()
                 };
-                if let Some(link) = profile.offer_facts().outcomes().iter().find(is_own).map(OutcomeFact::proposition) {
+                let link = profile.offer_facts().outcomes().iter().find(is_own).map(OutcomeFact::proposition);
+                if let Some(link) = link {
                     self.move_claim(id, profile, (&mut after, index), link);
                 }
             }
@@ -375,14 +374,14 @@ impl<L: StateReader> Draft<'_, L> {
     /// had met. Metrics and experiments count an outcome without an order either way.
     /// O(outcomes · facts) in a profile with a holdout.
     pub(super) fn review_outcomes(&mut self, id: &ProfileId, profile: &mut Profile) {
-        let is_wrong = |profile: &Profile| profile.offer_facts().outcomes().iter().position(|of| profile.withholds(of));
+        let is_wrong = |profile: &Profile| profile.offer_facts().outcomes().position(|of| profile.withholds(of));
         while let Some(index) = is_wrong(profile) {
             self.withhold_outcome(id, profile, index);
         }
 
         let (met, still_withheld): (Vec<_>, Vec<_>) =
-            profile.offer_facts().withheld().iter().cloned().partition(|outcome| profile.had_met(outcome));
-        profile.interactions.get_or_insert_default().offers.change_withheld(|list| *list = still_withheld);
+            profile.offer_facts().withheld.iter().cloned().partition(|outcome| profile.had_met(outcome));
+        profile.interactions.get_or_insert_default().offers.withheld = still_withheld.into();
         for outcome in met {
             self.count_withheld(id, profile, outcome);
         }
@@ -407,7 +406,7 @@ impl<L: StateReader> Draft<'_, L> {
         history.mark_outcome(&outcome, true, false);
         self.move_outcome(id, profile, &mut outcome, None);
         outcome.link(None);
-        profile.interactions.get_or_insert_default().offers.change_withheld(|list| list.push(outcome));
+        profile.interactions.get_or_insert_default().offers.withheld.push(outcome);
     }
 
     fn log_withdrawal(&mut self, id: &ProfileId, outcome: &OutcomeFact, spend: Micros) {
@@ -460,12 +459,14 @@ impl<L: StateReader> Draft<'_, L> {
 impl Profile {
     /// Notes the report row and the cost of the unnamed outcome that was just added, which is the only one that lacks them.
     pub(super) fn book_new_outcome(&mut self, origin: Origin, booked: Option<Booked>) {
-        self.interactions.get_or_insert_default().offers.change_outcomes(|list| {
-            let mut counts = list.iter_mut().rev().filter_map(|outcome| Some((outcome.own_count()?, outcome)));
-            if let Some((own, outcome)) = counts.find(|(own, _)| own.booked.is_none()) {
-                outcome.set_own_count(&OwnCount { origin, booked, ..own });
-            }
-        });
+        let outcomes = &mut self.interactions.get_or_insert_default().offers.outcomes;
+        let newest_first = (0..outcomes.len()).rev().zip(outcomes.iter().rev());
+        let unbooked = newest_first
+            .filter_map(|(index, outcome)| Some((index, outcome.own_count()?)))
+            .find(|(_, own)| own.booked.is_none());
+        if let Some((index, own)) = unbooked {
+            outcomes.update(index, |outcome| outcome.set_own_count(&OwnCount { origin, booked, ..own }));
+        }
     }
 
     /// Returns false if an imported impression replaces the one that an outcome with this link implies.
@@ -558,11 +559,11 @@ impl Profile {
                 && outcome.proposition().is_none()
                 && outcome.booked().is_some_and(|booked| booked.is_in_profile)
         };
-        let Some(index) = self.offer_facts().outcomes().iter().position(is_replaced) else { return };
+        let Some(index) = self.offer_facts().outcomes().position(is_replaced) else { return };
 
         let mut outcome = self.offer_facts().outcomes()[index].clone();
         self.uncount_implied(&mut outcome, now);
-        self.interactions.get_or_insert_default().offers.change_outcomes(|list| list[index] = outcome);
+        self.interactions.get_or_insert_default().offers.outcomes.update(index, |stored| *stored = outcome);
     }
 
     /// Undoes [`Profile::replace_implied`], once the offer has no imported impression left.
@@ -570,7 +571,7 @@ impl Profile {
         let is_replaced = |outcome: &OutcomeFact| {
             outcome.shown.offer == offer && outcome.booked().is_some_and(|booked| !booked.is_in_profile)
         };
-        let Some(index) = self.offer_facts().outcomes().iter().position(is_replaced) else { return };
+        let Some(index) = self.offer_facts().outcomes().position(is_replaced) else { return };
         if self.has_imported(offer) {
             return;
         }
@@ -596,7 +597,7 @@ impl Profile {
                 booked.units.push((unit.cap, unit.account));
             }
         }
-        history.offers.change_outcomes(|list| list[index] = outcome);
+        history.offers.outcomes.update(index, |stored| *stored = outcome);
     }
 }
 
