@@ -144,6 +144,11 @@ impl Survey {
         let sample = || Sample { line, cell: cell.to_owned() };
         let found = Type::of(cell);
         self.types.entry(if is_guarded { Type::Text } else { found }).or_insert_with(|| (0, sample())).0 += 1;
+        // Everything below is about punctuation.
+        if cell.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b' ') {
+            return;
+        }
+
         self.lists.add(cell, matches!(found, Type::Number | Type::Date), sample);
         if number::is_whole_float(cell) {
             self.whole_float.get_or_insert_with(sample);

@@ -25,13 +25,11 @@ pub(crate) fn parse(cell: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
     let groups = [group, '\'', '’', '\u{a0}', '\u{202f}'];
 
     let unsigned = cell.strip_prefix('-').unwrap_or(cell);
-    // Times begin with a digit too, and are common enough to leave early.
-    if !unsigned.starts_with(|first: char| first.is_ascii_digit()) || cell.contains(':') {
-        return None;
-    }
-
     if decimal == Decimal::Point && is_plain(unsigned) {
         return Some(Cow::Borrowed(cell));
+    }
+    if !may_be_number(unsigned) {
+        return None;
     }
 
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
@@ -48,6 +46,13 @@ pub(crate) fn parse(cell: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
     let is_json = is_digits(whole) && !cell.contains(',');
     let json = if is_json { Cow::Borrowed(cell) } else { Cow::Owned(cell.replace(groups, "").replace(',', ".")) };
     ((exponent == "0" && mantissa.len() <= DIGITS_MAX) || is_kept(&json)).then_some(json)
+}
+
+/// Returns false for most cells that are no numbers, such as dates, times and ids. It spares them the slower checks.
+fn may_be_number(unsigned: &str) -> bool {
+    let after_digits = unsigned.bytes().find(|byte| !byte.is_ascii_digit());
+    unsigned.starts_with(|first: char| first.is_ascii_digit())
+        && after_digits.is_none_or(|byte| matches!(byte, b'.' | b',' | b'\'' | b'e' | b'E') || !byte.is_ascii())
 }
 
 /// Returns true for the usual short number, such as `42` or `0.5`, which needs no further checks.
