@@ -67,7 +67,7 @@ fn show(number: u32, exposures: u32, now: Timestamp) -> ShardOp {
             fallback: false,
             implied_impression: true,
             evidence: true,
-            takes: Vec::new(),
+            takes: Default::default(),
         }
     });
     ShardOp::Take(Box::new(Take {

@@ -383,7 +383,7 @@ fn fallback(view: &TenantView, activity: ActivityKey, slot: u16, blocked: &[Crea
         slot: Some(slot),
         score: 0.0,
         kind: PropositionKind::Fallback,
-        takes: Vec::new(),
+        takes: Default::default(),
         computed: Vec::new(),
     })
 }

@@ -170,7 +170,7 @@ impl TokenKeys {
         bytes.push(FORMAT);
         bytes.extend(self.current.id.to_be_bytes());
         let customer = self.current.pseudonym(token.customer, token.decision);
-        bytes.extend(codec::encode(&Token { tenant: TenantId(Default::default()), customer, ..token }));
+        codec::encode_onto(&Token { tenant: TenantId(Default::default()), customer, ..token }, &mut bytes);
         bytes.extend(self.current.sign(&token.tenant.0, &bytes));
         URL_SAFE_NO_PAD.encode(bytes)
     }

@@ -61,11 +61,12 @@ pub struct RecommendAnswer<'a> {
 /// A proposed offer, in the flow's `responseFormat`.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(untagged)]
+#[allow(clippy::large_enum_variant, reason = "the large one is the usual one, and a box would cost an allocation")]
 pub enum Entry<'a> {
     /// The entry of a flow with `responseFormat: compact`.
     Compact(#[serde(borrow)] CompactEntry<'a>),
     /// The entry of a flow with `responseFormat: standard`.
-    Standard(Box<StandardEntry<'a>>),
+    Standard(StandardEntry<'a>),
 }
 
 impl<'a> Entry<'a> {
@@ -413,7 +414,7 @@ impl<'a> Words<'a> {
             }));
         }
 
-        Some(Entry::Standard(Box::new(StandardEntry {
+        Some(Entry::Standard(StandardEntry {
             offer_id: &offer.id,
             offer_name: &offer.body.name,
             score,
@@ -437,7 +438,7 @@ impl<'a> Words<'a> {
             explanation: factors.map(|factors| EntryExplanation {
                 ranking_scores: RankingScores::new(factors, self.catalog, chosen.offer),
             }),
-        })))
+        }))
     }
 
     /// Returns a creative's content, with its placeholders filled in.

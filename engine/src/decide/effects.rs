@@ -14,6 +14,7 @@ use crate::keys::ChannelKey;
 use crate::learn::NOTHING;
 use crate::model::offer::CapScope;
 use crate::primitives::counting::cap_window;
+use crate::profile::command::cap_takes::CapTakes;
 use crate::profile::command::decision::{Decision, Proposition, PropositionKind};
 use crate::profile::command::{
     CapTake, CountEvent, Counted, DecisionId, FirstAnswer, Idempotency, PolicyTake, Take, TakeAccount, TakenProposition,
@@ -32,7 +33,7 @@ use crate::snapshot::{Binding, CapPlan, Snapshot};
 
 /// Returns the cap units that proposing an offer reserves: one for each of the offer's strict caps that applies to the
 /// slot's placement.
-pub(crate) fn takes(ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: SlotScope) -> Vec<CapTake> {
+pub(crate) fn takes(ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: SlotScope) -> CapTakes {
     units(ctx, offer_index, slot_scope, |cap| cap.strict && !has_code(ctx, cap))
 }
 
@@ -43,9 +44,9 @@ fn units(
     offer_index: u32,
     slot_scope: SlotScope,
     wanted: impl Fn(&CapPlan) -> bool,
-) -> Vec<CapTake> {
+) -> CapTakes {
     let (part, position) = ctx.locate(offer_index);
-    let mut units = Vec::new();
+    let mut units = CapTakes::default();
     for cap in part.block.caps.of(position).iter().filter(|cap| wanted(cap) && cap.counts_in(slot_scope.placement)) {
         let Some(count_on) = cap.count_on else { continue };
         let mut take = |account, expires_at| units.push(CapTake { cap: cap.cap, account, count_on, expires_at });
@@ -245,11 +246,11 @@ pub fn take_of(
 /// Returns the units of soft caps that a proposition uses at once: those of caps that count decisions and, if the
 /// channel treats each proposition as an impression (`implied`), those of caps that count impressions. Skips global
 /// caps for which the shard has no account.
-fn counts_at_once(ctx: &DecisionContext<'_>, proposition: &Proposition, implied: bool) -> Vec<CapTake> {
+fn counts_at_once(ctx: &DecisionContext<'_>, proposition: &Proposition, implied: bool) -> CapTakes {
     if proposition.kind == PropositionKind::Fallback {
-        return Vec::new();
+        return CapTakes::default();
     }
-    let Some(offer_index) = ctx.snapshot.offer_index(proposition.offer) else { return Vec::new() };
+    let Some(offer_index) = ctx.snapshot.offer_index(proposition.offer) else { return CapTakes::default() };
     let slot_scope = SlotScope { channel: proposition.channel, placement: proposition.placement };
     units(ctx, offer_index, slot_scope, |cap| {
         !cap.strict

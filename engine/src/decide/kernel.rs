@@ -395,7 +395,7 @@ fn propositions(
                 PropositionKind::Regular | PropositionKind::Mandatory => {
                     effects::takes(ctx, pick.offer_index, lane.slot_scope)
                 }
-                PropositionKind::Fallback => Vec::new(),
+                PropositionKind::Fallback => Default::default(),
             },
             computed: match ctx.request.hides_profile {
                 true => Vec::new(),

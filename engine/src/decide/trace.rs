@@ -384,7 +384,7 @@ mod tests {
             slot: Some(0),
             score: 0.75,
             kind: PropositionKind::Regular,
-            takes: Vec::new(),
+            takes: Default::default(),
             computed: Vec::new(),
         };
         Decision {

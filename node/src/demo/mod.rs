@@ -73,7 +73,7 @@ async fn publish(client: &Client, flow: &str) -> anyhow::Result<()> {
 /// Returns the proposed offers of a decision. Skips compact entries, which no sample flow produces.
 pub(crate) fn propositions<'a>(answer: &'a RecommendAnswer<'_>) -> Vec<&'a StandardEntry<'a>> {
     let standard = answer.decisions.iter().filter_map(|entry| match entry {
-        Entry::Standard(entry) => Some(&**entry),
+        Entry::Standard(entry) => Some(entry),
         Entry::Compact(_) => None,
     });
     standard.collect()

@@ -569,7 +569,7 @@ fn proposition(case: &Case<'_>, slot: &Slot, pick: &Pick) -> Proposition {
         slot: slot.number,
         score: pick.score,
         kind: pick.kind,
-        takes,
+        takes: takes.into(),
         computed: computed(case, &pick.offer, pick.creative.as_ref()),
     }
 }

@@ -235,7 +235,7 @@ impl Fixture {
             fallback: false,
             evidence: false,
             implied_impression: false,
-            takes: vec![taken],
+            takes: vec![taken].into(),
         };
         let take = Take {
             tenant: TenantId::new("acme"),

@@ -171,7 +171,8 @@ impl<K: TableKey, T> Table<K, T> {
     }
 
     fn keys_named(&self, name: &str) -> impl Iterator<Item = K> {
-        self.names.range((name.to_owned(), 0)..=(name.to_owned(), u32::MAX)).filter_map(|(_, key)| K::from_index(*key))
+        let named = self.names.range((name.to_owned(), 0)..).take_while(move |(known, _)| known == name);
+        named.filter_map(|(_, key)| K::from_index(*key))
     }
 
     fn resolve_name(&self, name: &str) -> Resolved<K> {

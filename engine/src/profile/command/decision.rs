@@ -14,7 +14,7 @@ use crate::keys::{
     Revision, RuleKey,
 };
 use crate::model::settings::currency::Currency;
-use crate::profile::command::CapTake;
+use crate::profile::command::cap_takes::CapTakes;
 use crate::profile::tallies::receptions::FeatureBins;
 use crate::profile::tallies::strata::Stratum;
 use crate::value::Value;
@@ -110,7 +110,7 @@ pub struct Proposition {
     /// The reason why the offer is in the answer: regular, mandatory or fallback.
     pub kind: PropositionKind,
     /// The cap units that the proposition reserves or uses.
-    pub takes: Vec<CapTake>,
+    pub takes: CapTakes,
     /// The values of the offer's computed fields for this customer, as (field index, value), in the order in which the
     /// category declares the fields. The properties that the flow sets follow as one map, with the index
     /// [`PROPERTIES`].

@@ -1,6 +1,7 @@
 //! The commands of a shard. Each carries everything that `apply` needs, including times, limits and calendar spans, so
 //! that replicas need neither a clock nor the catalog.
 
+pub mod cap_takes;
 pub mod decision;
 pub mod handover;
 pub mod measuring;
@@ -29,6 +30,7 @@ use crate::limits::KEPT_ANSWER_BYTES;
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::Window;
+use crate::profile::command::cap_takes::CapTakes;
 use crate::profile::command::decision::{Decision, Ghost};
 use crate::profile::command::handover::HandoverStep;
 use crate::profile::command::past::PastRecords;
@@ -404,7 +406,7 @@ pub struct TakenProposition {
     /// True if the channel counts the decision itself as an impression.
     pub implied_impression: bool,
     /// The cap units that the proposition reserves or uses.
-    pub takes: Vec<CapTake>,
+    pub takes: CapTakes,
 }
 
 /// The claim of one proposition on one cap: a unit, or the action's cost for a money budget.

@@ -64,7 +64,7 @@ fn proposition(offer: u32, takes: Vec<CapTake>) -> TakenProposition {
         fallback: false,
         implied_impression: false,
         evidence: true,
-        takes,
+        takes: takes.into(),
     }
 }
 
@@ -78,7 +78,7 @@ fn decided(propositions: u32) -> Decision {
         slot: None,
         score: 0.5,
         kind: PropositionKind::Regular,
-        takes: Vec::new(),
+        takes: Default::default(),
         computed: Vec::new(),
     };
     Decision {

@@ -60,7 +60,7 @@ fn answer(takes: Vec<CapTake>) -> FirstAnswer {
         slot: Some(0),
         score: 0.75,
         kind: PropositionKind::Mandatory,
-        takes,
+        takes: takes.into(),
         computed: vec![(2, Value::text("gold"))],
     };
     let decision = Decision {
@@ -157,7 +157,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         fallback: false,
         evidence: false,
         implied_impression: false,
-        takes: vec![global, own],
+        takes: vec![global, own].into(),
     };
     let take = Take {
         tenant: tenant.clone(),

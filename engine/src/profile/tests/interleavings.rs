@@ -247,7 +247,7 @@ impl Fixture {
                         fallback: false,
                         evidence: true,
                         implied_impression: false,
-                        takes: vec![unit(global, expires_at)],
+                        takes: vec![unit(global, expires_at)].into(),
                     }],
                     ghosts: Vec::new(),
                     mandatory: None,

@@ -369,7 +369,7 @@ fn take(decision: u64, count_on: CountEvent) -> ShardOp {
         fallback: false,
         evidence: false,
         implied_impression: false,
-        takes: vec![CapTake { cap: ACCOUNT.cap, account, count_on, expires_at: FAR }],
+        takes: vec![CapTake { cap: ACCOUNT.cap, account, count_on, expires_at: FAR }].into(),
     };
     ShardOp::Take(Box::new(Take {
         tenant: TenantId::new("acme"),

@@ -94,7 +94,7 @@ fn taking(customer: &str, decision: u64, offer: u32, now: Timestamp, takes: Vec<
         fallback: false,
         evidence: false,
         implied_impression: false,
-        takes,
+        takes: takes.into(),
     };
     ShardOp::Take(Box::new(Take {
         tenant,

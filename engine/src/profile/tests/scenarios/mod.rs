@@ -55,7 +55,7 @@ fn proposition(offer: u32, takes: Vec<CapTake>) -> TakenProposition {
         fallback: false,
         evidence: true,
         implied_impression: false,
-        takes,
+        takes: takes.into(),
     }
 }
 
@@ -326,7 +326,7 @@ fn an_answer_is_kept_for_retries_without_computed_fields_that_no_log_entry_could
             slot: None,
             score: 0.5,
             kind: PropositionKind::Regular,
-            takes: Vec::new(),
+            takes: Default::default(),
             computed,
         };
         Decision { propositions: vec![chosen; 100], explanation: Some(Box::default()), ..said(1) }
