@@ -64,6 +64,24 @@ async fn a_click_that_overtakes_its_view_costs_one_impression() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_conversion_joins_the_proposition_that_was_clicked_and_not_a_later_one() {
+    for order in [[0, 1], [1, 0]] {
+        let shop = shop_with_budget("impression").await;
+        let clicked = shop.recommend("ann").await;
+        shop.recommend("ann").await;
+
+        let click = json!({"customerId": "ann", "recommendationId": clicked["recommendationId"], "rank": 1, "outcome": "click"});
+        let outcomes = [click, unnamed("ann", "conversion")];
+        for index in order {
+            shop.report("respond", outcomes[index].clone()).await;
+        }
+
+        assert_eq!(report(&shop, ["impressions", "clicks", "conversions", "spend"]).await, [1, 1, 1, 1], "{order:?}");
+        assert_eq!(spent(&shop).await, 1, "{order:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_merge_withdraws_the_impression_that_the_other_id_has_reported() {
     let shop = shop_with_budget("impression").await;
     shop.report("respond", unnamed("lead", "impression")).await;

@@ -24,10 +24,9 @@ pub(crate) struct Link {
 }
 
 /// Returns the attribution of each outcome of `offer`, oldest first. `history` is the profile's list of impressions.
-/// O(facts of the profile + facts of the offer · log).
+/// O(facts in the chunks that have the offer · log).
 pub(crate) fn attribute(facts: &OfferFacts, offer: OfferKey, history: &Impressions) -> Vec<Link> {
-    let of_offer = facts.outcomes().iter().enumerate().filter(|(_, outcome)| outcome.shown.offer == offer);
-    let links = of_offer.map(|(index, outcome)| Link {
+    let links = facts.indexed_outcomes_of(offer).map(|(index, outcome)| Link {
         index,
         proposition: outcome.proposition().filter(|_| outcome.is_named),
         implies_impression: false,
@@ -45,7 +44,7 @@ impl OfferFacts {
     /// Returns the proposition that `outcome` would join.
     pub(crate) fn proposition_for(&self, outcome: OutcomeFact) -> Option<PropositionFact> {
         let offer = outcome.shown.offer;
-        self.propositions().iter().find(|known| known.shown.offer == offer)?;
+        self.propositions_of(offer).next()?;
 
         let mut trial = self.clone();
         let index = trial.add_outcome(outcome);
@@ -84,7 +83,7 @@ impl<'a> Candidates<'a> {
     /// Returns the offer's propositions on `channel`, or else on any channel.
     fn new(facts: &'a OfferFacts, offer: OfferKey, channel: Option<ChannelKey>) -> Self {
         let fits = |shown: &Exposure| channel.is_none_or(|own| [own, ChannelKey::NONE].contains(&shown.channel));
-        let upcoming = facts.propositions().iter().filter(|known| known.shown.offer == offer && fits(&known.shown));
+        let upcoming = facts.propositions_of(offer).filter(|known| fits(&known.shown));
         Candidates { upcoming: upcoming.collect(), ..Candidates::default() }
     }
 
@@ -145,10 +144,14 @@ impl<'a> Attribution<'a> {
     fn join(&mut self) {
         let mut impressions = Vec::new();
         let mut reactions = Vec::new();
+        let mut answered = Vec::new();
         for (place, link) in self.links.iter().enumerate().filter(|(_, link)| !link.is_superseded) {
             let outcome = &self.facts.outcomes()[link.index];
             match (outcome.is_named, outcome.outcome == IMPRESSION) {
                 (true, true) => _ = self.shown.insert(link.proposition),
+                (true, false) if outcome.order.is_none() && outcome.implied.is_some() => {
+                    answered.push(link.proposition)
+                }
                 (true, false) => {}
                 (false, true) => impressions.push(place),
                 (false, false) => reactions.push(place),
@@ -156,7 +159,11 @@ impl<'a> Attribution<'a> {
         }
 
         self.join_each(&impressions, Candidates::for_impression);
+
+        // A click that names its proposition proves that it was shown, although its impression is still to be implied.
+        answered.retain(|proposition| self.shown.insert(*proposition));
         self.join_each(&reactions, Candidates::for_reaction);
+        answered.iter().for_each(|proposition| _ = self.shown.remove(proposition));
     }
 
     fn join_each(&mut self, places: &[usize], choose: Choice<'a>) {

@@ -135,10 +135,11 @@ impl Person {
     }
 
     /// Joins a click or a conversion that names no proposition to the latest shown one, or else to the latest one.
+    /// A click that names a proposition proves that it was shown.
     pub(super) fn attribute(&self, offer: Offer, outcome: Outcome) -> Outcome {
-        let impressions = self.reported_impressions(offer);
+        let proofs = [self.reported_impressions(offer), self.reported(Action::Click, offer)].concat();
         let earlier = self.propositions_before(offer, outcome.time);
-        let best = earlier.max_by_key(|proposition| (any_joins(&impressions, *proposition), proposition.time));
+        let best = earlier.max_by_key(|proposition| (any_joins(&proofs, *proposition), proposition.time));
         Outcome { proposition: outcome.proposition.or(best), ..outcome }
     }
 
