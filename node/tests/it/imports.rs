@@ -158,6 +158,27 @@ async fn rejected_rows_keep_their_dialect_and_import_once_corrected() {
 }
 
 #[tokio::test]
+async fn a_corrected_line_does_not_overwrite_a_later_line_of_its_customer() {
+    let line = |customer: &str, age: &str| format!("{{\"customerId\": \"{customer}\", \"attributes\": {age}}}\n");
+    let lines = [line("ann", "\"bad\""), line("bob", r#"{"age": 1}"#), line("ann", r#"{"age": 30}"#)].concat();
+    let table = "customerId,age\nann,\"bad\"\nbob,1\nann,30\n".to_owned();
+
+    for (extension, options, text, corrected) in
+        [("csv", " --type age=number", table, "29"), ("ndjson", "", lines, r#"{"age": 29}"#)]
+    {
+        let shop = Shop::start();
+        let rejected = format!("profiles.bad.{extension}");
+        shop.import(&format!("profiles.{extension}{options} --rejected {rejected}"), &text).unwrap();
+        let kept = shop.read(&rejected);
+        assert!(!kept.contains("bob"), "{kept}");
+
+        shop.import(&rejected, &kept.replace("\"bad\"", corrected)).unwrap();
+
+        assert_eq!(shop.profile("ann").await["attributes"]["age"], 30);
+    }
+}
+
+#[tokio::test]
 async fn more_bad_lines_than_the_node_lists_are_all_rejected() {
     let shop = Shop::start();
     // The bad lines fill the first call, so ann's two lines are written by two calls.

@@ -1,6 +1,8 @@
 //! The file of `--rejected`: the bad lines as they were written, ready to be corrected and imported.
+//!
+//! A customer's later profile lines follow a bad one there. Otherwise the corrected line would overwrite them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
@@ -8,8 +10,11 @@ use std::path::Path;
 use anyhow::{bail, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use serde_json::Value;
 
 use super::faults::Faults;
+use super::guard;
+use super::kind::Kind;
 use super::source::{Format, Source};
 use crate::cli::import::source::input::{Content, FilePart};
 
@@ -36,6 +41,20 @@ pub(super) fn write(path: &Path, source: &Source, parts: &[FilePart], faults: &F
     Ok(file.flush()?)
 }
 
+/// Selects the lines to copy, in the order of the file.
+#[derive(Default)]
+struct Selection {
+    with_bad_line: HashSet<String>,
+}
+
+impl Selection {
+    fn has(&mut self, is_bad: bool, customer: Option<String>) -> bool {
+        let is_later = customer.as_ref().is_some_and(|customer| self.with_bad_line.contains(customer));
+        self.with_bad_line.extend(customer.filter(|_| is_bad));
+        is_bad || is_later
+    }
+}
+
 fn copy(source: &Source, parts: &[FilePart], faults: &Faults, out: &mut dyn Write) -> anyhow::Result<()> {
     if source.encoding.is_some() {
         // The copy is UTF-8. The mark tells that to spreadsheets, and overrules `--encoding`.
@@ -44,6 +63,10 @@ fn copy(source: &Source, parts: &[FilePart], faults: &Faults, out: &mut dyn Writ
 
     let mut by_kind = BTreeMap::new();
     for (index, part) in parts.iter().enumerate() {
+        let mut selection = Selection::default();
+        let id_in =
+            |json: &Value| json["customerId"].as_str().filter(|_| part.kind == Kind::Profiles).map(str::to_owned);
+
         match &part.content {
             Content::Table(header, _) => {
                 out.write_all(&header.raw)?;
@@ -54,7 +77,9 @@ fn copy(source: &Source, parts: &[FilePart], faults: &Faults, out: &mut dyn Writ
                     let value = header.group_of(&records);
                     is_bad = faults.is_bad(index, records.line) || is_bad && value.is_some() && value == above;
                     above = value;
-                    if is_bad {
+
+                    let id = part.id_column.and_then(|column| records.cells().ok()?.get(column).copied());
+                    if selection.has(is_bad, id.map(|id| guard::code(id).into_owned())) {
                         out.write_all(&records.raw)?;
                     }
                 }
@@ -62,16 +87,19 @@ fn copy(source: &Source, parts: &[FilePart], faults: &Faults, out: &mut dyn Writ
             Content::Ndjson => {
                 for line in part.content.lines(source, ACTIVITY)? {
                     let line = line?;
-                    if faults.is_bad(index, line.number)
-                        && let Ok(json) = line.json
-                    {
+                    let Ok(json) = line.json else { continue };
+                    let id = serde_json::from_slice(&json).ok().as_ref().and_then(id_in);
+                    if selection.has(faults.is_bad(index, line.number), id) {
                         out.write_all(&json)?;
                         writeln!(out)?;
                     }
                 }
             }
             Content::Items(items) => {
-                let bad = items.iter().zip(1..).filter(|(_, number)| faults.is_bad(index, *number));
+                let bad = items
+                    .iter()
+                    .zip(1..)
+                    .filter(|(item, number)| selection.has(faults.is_bad(index, *number), id_in(item)));
                 by_kind.insert(part.kind.to_string(), bad.map(|(item, _)| item).collect::<Vec<_>>());
             }
         }

@@ -51,6 +51,8 @@ pub(crate) struct FilePart<'a> {
     pub is_catalog: bool,
     /// True if each line is known to be for a different profile, so that the order of writes does not matter.
     pub has_distinct_customers: bool,
+    /// The index of the column of customer ids, in a table of profiles.
+    pub id_column: Option<usize>,
 }
 
 pub(crate) enum Content<'a> {
@@ -90,6 +92,7 @@ impl<'a> Input<'a> {
 
         let mut content = Content::Ndjson;
         let mut has_distinct_customers = false;
+        let mut id_column = None;
         if let Some(header) = source.header() {
             if tenant.is_schema_hidden {
                 eprintln!(
@@ -107,8 +110,9 @@ impl<'a> Input<'a> {
             let table =
                 Table { header, surveys: &surveys, kind: &kind, tenant: &tenant, has_profiles: self.has_profiles };
             let Plan { columns, skipped } = table.plan(options)?;
-            has_distinct_customers = kind == Kind::Profiles
-                && columns.iter().any(|column| column.declared.is_key && surveys[column.index].is_distinct);
+            let key = columns.iter().find(|column| column.declared.is_key && kind == Kind::Profiles);
+            id_column = key.map(|column| column.index);
+            has_distinct_customers = id_column.is_some_and(|index| surveys[index].is_distinct);
 
             if self.prints_columns {
                 writeln!(
@@ -140,7 +144,7 @@ impl<'a> Input<'a> {
             content = Content::table(header, columns, &kind, options);
         }
 
-        Ok(FilePart { source, kind, content, is_catalog: false, has_distinct_customers })
+        Ok(FilePart { source, kind, content, is_catalog: false, has_distinct_customers, id_column })
     }
 }
 
@@ -234,6 +238,7 @@ fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<Fi
         content: Content::Items(items),
         is_catalog: false,
         has_distinct_customers: false,
+        id_column: None,
     };
     match serde_json::from_slice(&text)? {
         Value::Array(items) => Ok(vec![part(source.kind(options)?, items)]),
