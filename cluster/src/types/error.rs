@@ -49,7 +49,7 @@ pub enum Error {
     /// The tenant's share of a table is full.
     #[error(
         "this call would exceed the tenant's quota {}; GET /api/v1/usage shows the quota, and an operator can raise \
-         it with PUT /api/v1/cluster/tenants/TENANT/quotas",
+         it with PUT /cluster/tenants/TENANT/quotas",
         .0.as_str()
     )]
     QuotaExceeded(ShardTable),
