@@ -82,6 +82,28 @@ async fn a_conversion_joins_the_proposition_that_was_clicked_and_not_a_later_one
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_proposition_keeps_its_reservation_when_a_conversion_moves_to_an_earlier_one() {
+    for (scope, late) in
+        [("profile", "click"), ("profile", "impression"), ("global", "click"), ("global", "impression")]
+    {
+        let shop = Shop::open().await;
+        shop.put("offers/a", json!({"caps": [{"scope": scope, "limit": 2, "per": "day"}]})).await;
+        if scope == "global" {
+            await_account(&shop, "2026-06-01").await;
+        }
+        let [first, second] = [shop.recommend("ann").await, shop.recommend("ann").await];
+        let naming = |decision: &Value, outcome: &str| json!({"customerId": "ann", "recommendationId": decision["recommendationId"], "rank": 1, "outcome": outcome});
+
+        shop.report("respond", unnamed("ann", "conversion")).await;
+        shop.report("respond", naming(&first, late)).await;
+
+        assert_eq!(shop.recommend("ann").await["count"], 0, "{scope}, {late}");
+        shop.report("respond", naming(&second, "impression")).await;
+        assert_eq!(report(&shop, ["impressions", "conversions"]).await, [2, 1], "{scope}, {late}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_merge_withdraws_the_impression_that_the_other_id_has_reported() {
     let shop = shop_with_budget("impression").await;
     shop.report("respond", unnamed("lead", "impression")).await;

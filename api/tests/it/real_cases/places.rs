@@ -182,7 +182,10 @@ async fn a_moved_order_uses_the_unit_that_its_new_proposition_has_reserved() {
     report(&shop, "ann", json!({"outcome": "conversion", "conversionValue": 80, "orderId": "1"})).await;
     shop.show(&seen).await;
 
-    assert_eq!(shop.get("profiles/ann/export").await["reservations"], json!([]));
+    // The proposition in the app may still be shown, so it has the unit for its impression again.
+    let export = shop.get("profiles/ann/export").await;
+    let events = Vec::from_iter(export["reservations"].as_array().unwrap().iter().map(|held| &held["countOn"]));
+    assert_eq!(events, ["impression"]);
     decide(&shop, "ann", "web").await;
 }
 

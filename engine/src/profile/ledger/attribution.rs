@@ -149,9 +149,7 @@ impl<'a> Attribution<'a> {
             let outcome = &self.facts.outcomes()[link.index];
             match (outcome.is_named, outcome.outcome == IMPRESSION) {
                 (true, true) => _ = self.shown.insert(link.proposition),
-                (true, false) if outcome.order.is_none() && outcome.implied.is_some() => {
-                    answered.push(link.proposition)
-                }
+                (true, false) if outcome.implied.is_some() => answered.push(link.proposition),
                 (true, false) => {}
                 (false, true) => impressions.push(place),
                 (false, false) => reactions.push(place),
@@ -160,7 +158,7 @@ impl<'a> Attribution<'a> {
 
         self.join_each(&impressions, Candidates::for_impression);
 
-        // A click that names its proposition proves that it was shown, although its impression is still to be implied.
+        // A reaction that names its proposition proves that it was shown, although its impression is still to be implied.
         answered.retain(|proposition| self.shown.insert(*proposition));
         self.join_each(&reactions, Candidates::for_reaction);
         answered.iter().for_each(|proposition| _ = self.shown.remove(proposition));

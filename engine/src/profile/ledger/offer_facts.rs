@@ -171,7 +171,12 @@ impl PropositionFact {
 
     /// Returns true if the proposition's reservations still wait for an impression at time `at`.
     pub(crate) fn is_pending(&self, at: Timestamp) -> bool {
-        at.since_ms(self.shown.at()) < i64::from(self.pending_seconds) * SECOND_MS
+        at < self.pending_until()
+    }
+
+    /// Returns the time at which the proposition's reservations stop waiting for an impression.
+    pub(crate) fn pending_until(&self) -> Timestamp {
+        self.shown.at().plus_ms(i64::from(self.pending_seconds) * SECOND_MS)
     }
 
     pub(super) fn moment(&self) -> (Timestamp, u16) {

@@ -1,6 +1,6 @@
 //! One person's facts, and the attribution of outcomes to propositions.
 
-use super::facts::{Action, Arm, Entry, Fact, Key, Offer, Source};
+use super::facts::{Action, Arm, Claim, Entry, Fact, Key, Offer, Source};
 
 /// A place in a person's list of facts.
 pub(super) type Time = usize;
@@ -122,6 +122,19 @@ impl Person {
         outcomes.collect()
     }
 
+    /// Returns the servers' reports of orders that name the offer, each with the proposition that it names.
+    fn purchases(&self, offer: Offer) -> Vec<Outcome> {
+        let purchases = self.timeline().filter_map(|(time, entry)| match entry.fact {
+            Fact::Order { claim: Some(Claim::Named(named, decision)), .. }
+                if named == offer && entry.source == Source::Live =>
+            {
+                Some(Outcome { time, source: entry.source, proposition: self.proposition(decision) })
+            }
+            _ => None,
+        });
+        purchases.collect()
+    }
+
     /// Returns the reported impressions. One that names no proposition joins the oldest that has no reported impression.
     fn reported_impressions(&self, offer: Offer) -> Vec<Outcome> {
         let reported = self.reported(Action::Impression, offer).into_iter();
@@ -135,9 +148,10 @@ impl Person {
     }
 
     /// Joins a click or a conversion that names no proposition to the latest shown one, or else to the latest one.
-    /// A click that names a proposition proves that it was shown.
+    /// A click or an order that names a proposition proves that it was shown.
     pub(super) fn attribute(&self, offer: Offer, outcome: Outcome) -> Outcome {
-        let proofs = [self.reported_impressions(offer), self.reported(Action::Click, offer)].concat();
+        let proofs =
+            [self.reported_impressions(offer), self.reported(Action::Click, offer), self.purchases(offer)].concat();
         let earlier = self.propositions_before(offer, outcome.time);
         let best = earlier.max_by_key(|proposition| (any_joins(&proofs, *proposition), proposition.time));
         Outcome { proposition: outcome.proposition.or(best), ..outcome }

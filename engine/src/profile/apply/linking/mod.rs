@@ -1,6 +1,7 @@
 //! Keeps links, implied impressions and withheld outcomes equal to the attribution of the facts (docs/adr/0079).
 
 pub(super) mod places;
+mod vacated;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,6 +115,8 @@ impl<L: StateReader> Draft<'_, L> {
         answer: &mut Responded,
     ) -> Joined {
         let links = attribute(profile.offer_facts(), offer, &profile.exposures);
+        let missing = self.swap_reservations(profile, &links);
+
         let stored = profile.offer_facts().outcomes();
         let own_link = links.iter().find(|link| Some(link.index) == own);
         let own_type = own.map(|own| stored[own].outcome);
@@ -159,6 +162,8 @@ impl<L: StateReader> Draft<'_, L> {
                 joined.has_implied |= Some(link.index) == own;
             }
         }
+
+        self.reserve_if_free(profile, missing);
 
         let facts = &mut profile.interactions.get_or_insert_default().offers;
         changed.retain(|(link, outcome)| !link.is_superseded && facts.outcomes[link.index] != *outcome);
