@@ -159,22 +159,27 @@ async fn rejected_rows_keep_their_dialect_and_import_once_corrected() {
 
 #[tokio::test]
 async fn a_corrected_line_does_not_overwrite_a_later_line_of_its_customer() {
-    let line = |customer: &str, age: &str| format!("{{\"customerId\": \"{customer}\", \"attributes\": {age}}}\n");
-    let lines = [line("ann", "\"bad\""), line("bob", r#"{"age": 1}"#), line("ann", r#"{"age": 30}"#)].concat();
-    let table = "customerId,age\nann,\"bad\"\nbob,1\nann,30\n".to_owned();
+    let later = r#"{"customerId": "bob", "attributes": {"age": 1}}
+        {"customerId": "7", "attributes": {"age": 30}}"#;
+    let json = |first: &str| ("ndjson", "", format!("{first}\n{later}"));
+    let csv = |first: &str| ("csv", " --type age=number", format!("age,customerId\n{first}\n1,bob\n30,7\n"));
 
-    for (extension, options, text, corrected) in
-        [("csv", " --type age=number", table, "29"), ("ndjson", "", lines, r#"{"age": 29}"#)]
-    {
+    for ((extension, options, text), wrong, corrected) in [
+        (csv("bad,7"), "bad", "29"),
+        (csv("29,extra,7"), "extra,", ""),
+        (json(r#"{"customerId": "7", "attributes": "bad"}"#), r#""bad""#, r#"{"age": 29}"#),
+        (json(r#"{"customerId": "7", "attributes": {"age": 29},}"#), ",}", "}"),
+        (json(r#"{"customerId": 7, "attributes": {"age": 29}, "segments": 5}"#), r#", "segments": 5"#, ""),
+    ] {
         let shop = Shop::start();
         let rejected = format!("profiles.bad.{extension}");
         shop.import(&format!("profiles.{extension}{options} --rejected {rejected}"), &text).unwrap();
         let kept = shop.read(&rejected);
         assert!(!kept.contains("bob"), "{kept}");
 
-        shop.import(&rejected, &kept.replace("\"bad\"", corrected)).unwrap();
+        shop.import(&rejected, &kept.replace(wrong, corrected).replace(": 7,", r#": "7","#)).unwrap();
 
-        assert_eq!(shop.profile("ann").await["attributes"]["age"], 30);
+        assert_eq!(shop.profile("7").await["attributes"]["age"], 30, "{text}");
     }
 }
 

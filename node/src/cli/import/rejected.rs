@@ -10,13 +10,13 @@ use std::path::Path;
 use anyhow::{bail, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use serde_json::Value;
 
 use super::faults::Faults;
 use super::guard;
 use super::kind::Kind;
 use super::source::{Format, Source};
 use crate::cli::import::source::input::{Content, FilePart};
+use crate::cli::import::source::records::{Header, Records};
 
 const ACTIVITY: &str = "copying the bad lines of";
 
@@ -48,11 +48,35 @@ struct Selection {
 }
 
 impl Selection {
-    fn has(&mut self, is_bad: bool, customer: Option<String>) -> bool {
-        let is_later = customer.as_ref().is_some_and(|customer| self.with_bad_line.contains(customer));
-        self.with_bad_line.extend(customer.filter(|_| is_bad));
+    /// `ids` has the line's customer. For a damaged line, it has each text that may be meant as the customer.
+    fn has(&mut self, is_bad: bool, ids: Vec<String>) -> bool {
+        let is_later = ids.iter().any(|id| self.with_bad_line.contains(id));
+        if is_bad {
+            self.with_bad_line.extend(ids);
+        }
         is_bad || is_later
     }
+}
+
+/// Returns the id in the current record. If the record does not fit its header, any cell may be the id.
+fn ids_in_record(header: &Header, records: &Records, column: usize) -> Vec<String> {
+    let cells = header.cells(records).map(|cells| vec![cells[column].to_owned()]).unwrap_or_else(|_| {
+        let text = String::from_utf8_lossy(&records.raw);
+        text.split(char::from(header.separator)).map(|cell| cell.trim().trim_matches('"').to_owned()).collect()
+    });
+    cells.iter().map(|cell| guard::code(cell).into_owned()).collect()
+}
+
+/// Returns the value of each member `customerId` in a line, which need not be valid JSON.
+fn ids_in_json(json: &[u8]) -> Vec<String> {
+    let text = String::from_utf8_lossy(json);
+    let id_after = |rest: &str| {
+        let rest = rest.trim_start_matches(['"', '\'', ':', ' ', '\t']);
+        let quoted = serde_json::Deserializer::from_str(&format!("\"{rest}")).into_iter().next().and_then(Result::ok);
+        let bare = rest.split(['"', '\'', ',', '}']).next().map(|bare| bare.trim().to_owned());
+        quoted.into_iter().chain(bare)
+    };
+    text.split("customerId").skip(1).flat_map(id_after).collect()
 }
 
 fn copy(source: &Source, parts: &[FilePart], faults: &Faults, out: &mut dyn Write) -> anyhow::Result<()> {
@@ -64,8 +88,7 @@ fn copy(source: &Source, parts: &[FilePart], faults: &Faults, out: &mut dyn Writ
     let mut by_kind = BTreeMap::new();
     for (index, part) in parts.iter().enumerate() {
         let mut selection = Selection::default();
-        let id_in =
-            |json: &Value| json["customerId"].as_str().filter(|_| part.kind == Kind::Profiles).map(str::to_owned);
+        let ids_in = |json: &[u8]| if part.kind == Kind::Profiles { ids_in_json(json) } else { Vec::new() };
 
         match &part.content {
             Content::Table(header, _) => {
@@ -78,8 +101,8 @@ fn copy(source: &Source, parts: &[FilePart], faults: &Faults, out: &mut dyn Writ
                     is_bad = faults.is_bad(index, records.line) || is_bad && value.is_some() && value == above;
                     above = value;
 
-                    let id = part.id_column.and_then(|column| records.cells().ok()?.get(column).copied());
-                    if selection.has(is_bad, id.map(|id| guard::code(id).into_owned())) {
+                    let ids = part.id_column.map(|column| ids_in_record(header, &records, column));
+                    if selection.has(is_bad, ids.unwrap_or_default()) {
                         out.write_all(&records.raw)?;
                     }
                 }
@@ -88,18 +111,16 @@ fn copy(source: &Source, parts: &[FilePart], faults: &Faults, out: &mut dyn Writ
                 for line in part.content.lines(source, ACTIVITY)? {
                     let line = line?;
                     let Ok(json) = line.json else { continue };
-                    let id = serde_json::from_slice(&json).ok().as_ref().and_then(id_in);
-                    if selection.has(faults.is_bad(index, line.number), id) {
+                    if selection.has(faults.is_bad(index, line.number), ids_in(&json)) {
                         out.write_all(&json)?;
                         writeln!(out)?;
                     }
                 }
             }
             Content::Items(items) => {
-                let bad = items
-                    .iter()
-                    .zip(1..)
-                    .filter(|(item, number)| selection.has(faults.is_bad(index, *number), id_in(item)));
+                let bad = items.iter().zip(1..).filter(|(item, number)| {
+                    selection.has(faults.is_bad(index, *number), ids_in(item.to_string().as_bytes()))
+                });
                 by_kind.insert(part.kind.to_string(), bad.map(|(item, _)| item).collect::<Vec<_>>());
             }
         }

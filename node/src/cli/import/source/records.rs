@@ -328,8 +328,7 @@ impl Records {
         Ok(self.raw.len() > before)
     }
 
-    /// Returns the cells of the current record, however many they are.
-    pub fn cells(&self) -> Result<Vec<&str>, String> {
+    fn cells(&self) -> Result<Vec<&str>, String> {
         if self.has_stray_quote {
             return Err(format!("has text after a closing quote; {QUOTE_REMEDY}"));
         }
