@@ -32,12 +32,16 @@ impl Merging {
     }
 
     /// Has the source's parents remember the opt-outs and orders that a merge brings to the target.
+    ///
+    /// Returns the steps that note this at the source. The caller must take them only once the target has the opt-outs.
+    /// Before that, a refused or repeated merge would take them for given, because a parent is one of the target's ids.
     pub(super) async fn tell_parents_of_merge(
         &self,
         of: Pair<'_>,
         history: &InteractionHistory,
         deadline: Instant,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<MergeStep>, Error> {
+        let mut notes = Vec::new();
         for parent in self.parents(of, deadline).await? {
             let left = LeftBehind::of_merged(history, self.leader_client.local.slot_key.digest(of.tenant, &parent.0));
             let given = MergeStep::NoteGiven { person: parent.clone(), opt_outs: left.opt_outs.add.clone() };
@@ -51,9 +55,9 @@ impl Merging {
                 Err(Error::Moved { .. }) => continue,
                 remembered => remembered?,
             }
-            self.step(of, of.source, given, deadline).await?;
+            notes.push(given);
         }
-        Ok(())
+        Ok(notes)
     }
 }
 

@@ -119,6 +119,20 @@ async fn a_refused_merge_copies_an_opt_out_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_merge_into_an_alias_copies_an_opt_out_to_its_person() {
+    let shop = Shop::open().await;
+    for (id, attribute) in [("old", "first"), ("ann", "second")] {
+        shop.put(&format!("profiles/{id}"), json!({"attributes": {attribute: "x".repeat(40_000)}})).await;
+    }
+    link(&shop, "lead", "ann").await;
+    opt_out(&shop, "old").await;
+
+    assert_eq!(merge(&shop, "old", "lead").await, 409);
+
+    assert!(is_out(&shop, "ann").await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_opt_in_under_an_alias_holds_after_the_alias_has_ended() {
     let shop = Shop::open().await;
     opt_out(&shop, "lead").await;
