@@ -44,15 +44,15 @@ pub(super) fn write(path: &Path, source: &Source, parts: &[FilePart], faults: &F
 /// Selects the lines to copy, in the order of the file.
 #[derive(Default)]
 struct Selection {
-    with_bad_line: HashSet<String>,
+    with_copied_line: HashSet<String>,
 }
 
 impl Selection {
     /// `ids` has the line's customer. For a damaged line, it has each text that may be meant as the customer.
     fn has(&mut self, is_bad: bool, ids: Vec<String>) -> bool {
-        let is_later = ids.iter().any(|id| self.with_bad_line.contains(id));
-        if is_bad {
-            self.with_bad_line.extend(ids);
+        let is_later = ids.iter().any(|id| self.with_copied_line.contains(id));
+        if is_bad || is_later {
+            self.with_copied_line.extend(ids);
         }
         is_bad || is_later
     }
