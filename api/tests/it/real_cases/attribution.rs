@@ -104,6 +104,22 @@ async fn a_proposition_keeps_its_reservation_when_a_conversion_moves_to_an_earli
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_proposition_keeps_its_reservation_when_its_order_names_an_earlier_one() {
+    let shop = Shop::open().await;
+    shop.put("offers/a", json!({"caps": [{"scope": "global", "limit": 2, "per": "day"}]})).await;
+    await_account(&shop, "2026-06-01").await;
+    let first = shop.recommend("ann").await;
+    shop.recommend("ann").await;
+
+    let order = with(unnamed("ann", "conversion"), json!({"orderId": "1"}));
+    shop.report("respond", order.clone()).await;
+    shop.report("respond", with(order, json!({"recommendationId": first["recommendationId"], "rank": 1}))).await;
+
+    let budget = shop.get("offers/a/budget?consistency=linearizable").await;
+    assert_eq!([&budget["spent"], &budget["reserved"]], [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_merge_withdraws_the_impression_that_the_other_id_has_reported() {
     let shop = shop_with_budget("impression").await;
     shop.report("respond", unnamed("lead", "impression")).await;

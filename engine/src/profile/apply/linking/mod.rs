@@ -261,10 +261,13 @@ impl<L: StateReader> Draft<'_, L> {
     ) {
         let is_in_profile = profile.counts_implied(outcome.shown.offer, link.proposition);
 
-        // An impression that moves to a proposition with reservations is counted again, so that it uses them.
-        let mut reservations = profile.interactions.iter().flat_map(|history| history.reservations.iter());
-        let finds_units = link.proposition != outcome.proposition()
-            && reservations.any(|held| held.awaits_impression_of(link.proposition));
+        // An impression that moves to a proposition with reservations or policy holds is counted again, so that it uses them.
+        let has_units = |history: &InteractionHistory| {
+            history.reservations.iter().any(|held| held.awaits_impression_of(link.proposition))
+                || history.policy_holds.iter().any(|hold| Some((hold.decision, hold.rank)) == link.proposition)
+        };
+        let finds_units =
+            link.proposition != outcome.proposition() && profile.interactions.as_deref().is_some_and(has_units);
 
         let stays =
             |booked: &Booked| link.implies_impression && !finds_units && (booked.is_in_profile || !is_in_profile);

@@ -12,19 +12,25 @@ use crate::profile::state::{Profile, Reservation};
 use crate::profile::store::access::StateReader;
 
 impl<L: StateReader> Draft<'_, L> {
-    /// Hands the reservations of each impression's new proposition to the one that it leaves, because the impression
-    /// brings its own units. Returns the reservations that are still missing, for [`Draft::reserve_if_free`].
+    /// Hands the reservations of the propositions that get an impression to those that lose theirs, because the
+    /// impression brings its own units. Returns the reservations that are still missing, for [`Draft::reserve_if_free`].
     pub(super) fn swap_reservations(&self, profile: &mut Profile, links: &[Link]) -> Vec<Reservation> {
         let mut missing = Vec::new();
-        for (wanted, to) in self.vacated_units(profile, links) {
-            let reservations = &mut profile.interactions.get_or_insert_default().reservations;
-            let is_equal = |held: &Reservation| {
-                held.awaits_impression_of(to) && (held.cap, held.account) == (wanted.cap, wanted.account)
+        for wanted in self.vacated_units(profile, links) {
+            let is_equal = |held: &Reservation| (held.cap, held.account) == (wanted.cap, wanted.account);
+            let is_unneeded = |held: &Reservation| {
+                held.count_on == CountEvent::Impression && is_shown(profile, links, (held.decision, held.rank))
+            };
+            let mut all = profile.interactions.iter().flat_map(|history| history.reservations.iter());
+            let Some(given) = all.find(|held| is_equal(held) && is_unneeded(held)).copied() else {
+                missing.push(wanted);
+                continue;
             };
 
-            let swapped = reservations.take(is_equal);
-            missing.extend(swapped.is_empty().then_some(wanted));
-            swapped.iter().for_each(|_| reservations.insert(wanted));
+            let reservations = &mut profile.interactions.get_or_insert_default().reservations;
+            for _ in reservations.take(|held| *held == given) {
+                reservations.insert(wanted);
+            }
         }
         missing
     }
@@ -34,11 +40,9 @@ impl<L: StateReader> Draft<'_, L> {
         missing.into_iter().for_each(|unit| _ = self.reserve_unit(profile, unit));
     }
 
-    /// Returns the units that waiting propositions lose under the new `links`, each with the proposition that gets it.
-    fn vacated_units(&self, profile: &Profile, links: &[Link]) -> Vec<(Reservation, Option<PropositionId>)> {
+    /// Returns the units that waiting propositions lose under the new `links`.
+    fn vacated_units(&self, profile: &Profile, links: &[Link]) -> Vec<Reservation> {
         let facts = profile.offer_facts();
-        let shows = |link: &Link| link.implies_impression || facts.outcomes()[link.index].outcome == IMPRESSION;
-
         let mut units = Vec::new();
         for link in links {
             let outcome = &facts.outcomes()[link.index];
@@ -46,10 +50,9 @@ impl<L: StateReader> Draft<'_, L> {
                 && link.proposition != Some(from)
                 && let Some(left) =
                     facts.proposition(outcome.shown.offer, from).filter(|left| left.is_pending(self.now()))
-                && !links.iter().any(|other| other.proposition == Some(from) && shows(other))
+                && !is_shown(profile, links, from)
             {
-                let reservations = booked.units.iter().filter_map(|unit| self.reservation_for(left, *unit));
-                units.extend(reservations.map(|unit| (unit, link.proposition)));
+                units.extend(booked.units.iter().filter_map(|unit| self.reservation_for(left, *unit)));
             }
         }
         units
@@ -74,4 +77,10 @@ impl<L: StateReader> Draft<'_, L> {
             expires_at,
         })
     }
+}
+
+/// Returns true if the proposition has a reported or an implied impression under these `links`.
+fn is_shown(profile: &Profile, links: &[Link], proposition: PropositionId) -> bool {
+    let is_impression = |link: &Link| profile.offer_facts().outcomes()[link.index].outcome == IMPRESSION;
+    links.iter().any(|link| link.proposition == Some(proposition) && (link.implies_impression || is_impression(link)))
 }
