@@ -29,7 +29,7 @@ pub trait Fact: Clone + 'static {
     fn summary(&self) -> Summary;
 }
 
-/// What a reader can know about some facts without reading them.
+/// The Bloom filter, earliest expiry and total size of a list of facts.
 #[derive(Clone, Copy, Debug)]
 pub struct Summary {
     pub(crate) marks: Marks,
