@@ -4,10 +4,13 @@
 //! So when a customer's alias ends, its aliases go back to it, and its devices sign out. That customer is their *parent*.
 //! Meanwhile, the parent remembers the opt-outs, opt-ins and orders under those ids as its own.
 
+use std::collections::BTreeSet;
+
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::keys::{CustomerId, OptOut, TenantId};
 use proffer_engine::profile::apply::merging::Unmergeable;
+use proffer_engine::profile::command::patch::SetPatch;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{LeftBehind, MergeStep};
 use proffer_engine::profile::state::InteractionHistory;
@@ -17,7 +20,7 @@ use tokio::time::Instant;
 use crate::client::handle::Handle;
 use crate::client::merging::{Merging, Pair, in_batches};
 use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
-use crate::requests::Call;
+use crate::requests::{Call, Found};
 use crate::types::error::Error;
 use crate::types::limits::MOVES_MAX;
 
@@ -32,19 +35,14 @@ impl Merging {
     }
 
     /// Has the source's parents remember the opt-outs and orders that a merge brings to the target.
-    ///
-    /// Returns the steps that note this at the source. The caller must take them only once the target has the opt-outs.
-    /// Before that, a refused or repeated merge would take them for given, because a parent is one of the target's ids.
     pub(super) async fn tell_parents_of_merge(
         &self,
         of: Pair<'_>,
         history: &InteractionHistory,
         deadline: Instant,
-    ) -> Result<Vec<MergeStep>, Error> {
-        let mut notes = Vec::new();
+    ) -> Result<(), Error> {
         for parent in self.parents(of, deadline).await? {
             let left = LeftBehind::of_merged(history, self.leader_client.local.slot_key.digest(of.tenant, &parent.0));
-            let given = MergeStep::NoteGiven { person: parent.clone(), opt_outs: left.opt_outs.add.clone() };
 
             // A page can invent orders at will, and an order in the parent's way must not stop the merge.
             let left = if of.trust == Trust::Key { left } else { left.without_orders() };
@@ -55,9 +53,9 @@ impl Merging {
                 Err(Error::Moved { .. }) => continue,
                 remembered => remembered?,
             }
-            notes.push(given);
+            self.step(of, of.source, MergeStep::NoteParent(parent), deadline).await?;
         }
-        Ok(notes)
+        Ok(())
     }
 }
 
@@ -72,24 +70,18 @@ impl Handle {
         tenant: &TenantId,
         id: &CustomerId,
         into: &CustomerId,
-        mut left: LeftBehind,
+        left: &LeftBehind,
         deadline: Instant,
     ) -> Result<CustomerId, Error> {
-        // A device keeps its opt-outs for its next user, and lifts none of a customer.
-        if id.is_visitor() {
-            left.opt_outs.clear = false;
-            left.opt_outs.remove.clear();
-        }
-
         let of = Pair { tenant, source: id, target: into, merge: MergeId::default(), trust: Trust::Key };
-        let into = self.remember_at(of, id, &left, deadline).await?;
+        let into = self.remember_at(of, id, left, deadline).await?;
 
         let of = Pair { target: &into, ..of };
         let mut child = id.clone();
         for parent in self.inner.merging().parents(of, deadline).await? {
-            self.remember_at(of, &parent, &left, deadline).await?;
-            if !left.opt_outs.add.is_empty() {
-                let given = MergeStep::NoteGiven { person: parent.clone(), opt_outs: left.opt_outs.add.clone() };
+            self.remember_at(of, &parent, left, deadline).await?;
+            if !left.opt_outs.is_empty() {
+                let given = MergeStep::NoteGiven { person: parent.clone(), opt_outs: left.opt_outs.clone() };
                 self.take_step(tenant, &child, of.merge, given, deadline).await?;
             }
             child = parent;
@@ -114,6 +106,36 @@ impl Handle {
             }
         }
         Err(Error::Unknown)
+    }
+
+    /// Lifts the opt-outs that an alias and its parents keep, after `patch` was accepted under the alias `id`.
+    /// `before` is the profile that `id` led to before that write, because its links may have changed meanwhile.
+    pub(super) async fn lift_copies(
+        &self,
+        tenant: &TenantId,
+        (id, before): (&CustomerId, &Found),
+        patch: &SetPatch<OptOut>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let after = self.find_profile(tenant, id, deadline).await?;
+        let mut keepers = BTreeSet::new();
+        for person in [before, &after].into_iter().filter(|person| person.customer != *id) {
+            keepers.insert(id.clone());
+            keepers.extend(person.history().into_iter().flat_map(|history| history.merges.parents_of(id)));
+        }
+
+        // The write has gone to one of the two profiles.
+        let mut kept = after.opt_outs().to_vec();
+        if before.customer != after.customer {
+            let earlier = self.find_profile(tenant, &before.customer, deadline).await?;
+            kept.retain(|opt_out| earlier.opt_outs().contains(opt_out));
+        }
+
+        for keeper in keepers {
+            let step = MergeStep::OptIn { patch: patch.clone(), kept: kept.clone() };
+            self.take_step(tenant, &keeper, MergeId::default(), step, deadline).await?;
+        }
+        Ok(())
     }
 
     /// Unlinks an id from the profile that it was merged into. The id gets an empty profile with its own opt-outs, and

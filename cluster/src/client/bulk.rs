@@ -508,7 +508,7 @@ async fn remember_all(
     let calls = ops.into_iter().filter_map(|(at, op, into)| {
         let (tenant, customer) = op.customer()?;
         let left = Some(LeftBehind::of(op)).filter(|left| left != LeftBehind::NOTHING)?;
-        let call = async move { handle.remember(tenant, customer, &into, left, deadline).await };
+        let call = async move { handle.remember(tenant, customer, &into, &left, deadline).await };
         Some(call.map(move |result| Ok((at, result))).boxed())
     });
     in_batches(calls.collect()).await.unwrap_or_default()

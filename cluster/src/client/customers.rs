@@ -206,7 +206,7 @@ impl Handle {
         };
         let now = self.time()?;
         let mut left = LeftBehind::default();
-        left.opt_outs.add.extend(opt_out);
+        left.opt_outs.extend(opt_out);
         // A page can invent orders at will.
         if let Some(order) = order.as_ref().filter(|_| call.trust == Trust::Key) {
             left.add_order(&order.id, now.plus_ms(view.catalog.quotas().history_ms()));
@@ -260,6 +260,24 @@ impl Handle {
         patch: ProfilePatch,
         call: Call,
     ) -> Result<(), Error> {
+        if customer.is_visitor() || !patch.opt_outs.has_removals() {
+            return self.write_patch(tenant, customer, &patch, call).await;
+        }
+
+        // An alias loses its own opt-outs last, so that a refused call lifts nothing.
+        let before = self.find_profile(tenant, customer, call.deadline).await?;
+        self.write_patch(tenant, customer, &patch, call).await?;
+        let lifted = Box::pin(self.lift_copies(tenant, (customer, &before), &patch.opt_outs, call.deadline));
+        lifted.await.map_err(Error::in_doubt)
+    }
+
+    async fn write_patch(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        patch: &ProfilePatch,
+        call: Call,
+    ) -> Result<(), Error> {
         let op = |tenant, id: CustomerId| {
             let mut patch = Box::new(patch.clone());
             if customer.is_visitor() && id != *customer {
@@ -270,7 +288,7 @@ impl Handle {
             ShardOp::PatchProfile { tenant, customer: id, patch }
         };
 
-        let only_lifts = patch.opt_outs.add.is_empty() && (patch.opt_outs.clear || !patch.opt_outs.remove.is_empty());
+        let only_lifts = patch.opt_outs.add.is_empty() && patch.opt_outs.has_removals();
         if customer.is_visitor() && only_lifts {
             return self.write_one(tenant, customer, op(tenant.clone(), customer.clone()), call).await;
         }
@@ -427,8 +445,7 @@ impl Handle {
             match self.call(view, &customer, retry, request, deadline).await {
                 Err(Error::Moved { mut into }) if moves < MOVES_MAX => {
                     if customer == *named && left != LeftBehind::NOTHING {
-                        let remembered =
-                            Box::pin(self.remember(&view.tenant, named, &into, left.clone(), deadline)).await;
+                        let remembered = Box::pin(self.remember(&view.tenant, named, &into, left, deadline)).await;
                         into = remembered.map_err(|error| if in_doubt { error.in_doubt() } else { error })?;
                     }
                     customer = into;
@@ -464,8 +481,7 @@ impl Handle {
                 Ok(CallResult::Decided(_) | CallResult::DecidedElsewhere(_)) => return Err(Error::Unknown),
                 Err(Error::Moved { mut into }) if moves < MOVES_MAX => {
                     if customer == keyed.customer && left != LeftBehind::NOTHING {
-                        let remembered =
-                            Box::pin(self.remember(&view.tenant, &customer, &into, left.clone(), deadline)).await;
+                        let remembered = Box::pin(self.remember(&view.tenant, &customer, &into, left, deadline)).await;
                         into = remembered.map_err(|error| doubt(error, in_doubt))?;
                     }
                     customer = into;

@@ -80,16 +80,12 @@ impl Merging {
     /// Returns the merges that the target inherits.
     async fn bring(&self, of: Pair<'_>, has_parent: bool, deadline: Instant) -> Result<Vec<Arrival>, Error> {
         let receive = |transfer: Box<ProfileTransfer>| async move {
-            let notes = match transfer.interactions.as_deref().filter(|_| has_parent) {
-                Some(history) => Box::pin(self.tell_parents_of_merge(of, history, deadline)).await?,
-                None => Vec::new(),
-            };
+            if let Some(history) = transfer.interactions.as_deref().filter(|_| has_parent) {
+                Box::pin(self.tell_parents_of_merge(of, history, deadline)).await?;
+            }
 
             let inherited = transfer.arrivals.clone();
             self.step(of, of.target, MergeStep::Receive(transfer), deadline).await?;
-            for note in notes {
-                self.step(of, of.source, note, deadline).await?;
-            }
             Ok(inherited)
         };
         let moved = self.seal(of, deadline).and_then(receive).await;

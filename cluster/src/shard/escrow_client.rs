@@ -130,7 +130,9 @@ impl EscrowClient {
                     | MergeStep::Redirect { .. }
                     | MergeStep::Remember { .. }
                     | MergeStep::NoteGiven { .. }
+                    | MergeStep::NoteParent(_)
                     | MergeStep::NoteReturn(_)
+                    | MergeStep::OptIn { .. }
                     | MergeStep::Unlink => Vec::new(),
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));

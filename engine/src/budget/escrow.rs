@@ -19,7 +19,7 @@ const EXCESS_MAX: u64 = 1 << 54;
 /// The units of one account that one shard holds.
 ///
 /// Invariant: `returned + reserved + spent + cooling ≤ granted_seen + minted`; the rest is free.
-/// `granted_seen`, `minted` and `returned` only grow.
+/// From one command to the next, `granted_seen`, `minted` and `returned` only grow.
 ///
 /// A soft account holds no free units. The shard mints each unit as it spends it, also past the limit,
 /// and reports to the ledger afterward.
@@ -635,6 +635,15 @@ impl EscrowAccount {
         };
         self.give_back(amount);
         amount
+    }
+
+    /// Frees returned units again, so that `amount` is free. Changes nothing if that would lower the total of returned
+    /// units below `reported`, which must be the highest total that the ledger can have heard of.
+    pub(crate) fn cancel_return(&mut self, amount: u64, reported: u64) {
+        let lacking = amount.saturating_sub(self.free());
+        if lacking <= self.returned.saturating_sub(reported) {
+            self.returned -= lacking;
+        }
     }
 
     /// Undoes [`EscrowAccount::refund`]. Outside the period, only the daily totals change. A rolling cap counts the amount

@@ -460,7 +460,7 @@ pub(crate) struct Chosen {
 /// Returns the offers whose impressions have left the history by age, or are reserved by a strict contact policy.
 fn unlisted_offers(profile: &Profile) -> impl Iterator<Item = OfferKey> {
     let all = profile.interactions.iter().flat_map(|history| {
-        let held = history.policy_holds.iter().map(|hold| hold.counted);
+        let held = history.waiting_policy_holds().map(|hold| hold.counted);
         held.chain(history.older.iter().map(|(counted, _)| *counted))
     });
     all.filter_map(|counted| if let Counted::Offer(offer) = counted { Some(offer) } else { None })

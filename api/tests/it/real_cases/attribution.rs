@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use proffer_fuzz::{Choices, soak};
 use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::orders::complete_order;
 use super::refunds::{event, outcome, with};
@@ -117,6 +119,65 @@ async fn a_proposition_keeps_its_reservation_when_its_order_names_an_earlier_one
 
     let budget = shop.get("offers/a/budget?consistency=linearizable").await;
     assert_eq!([&budget["spent"], &budget["reserved"]], [1, 1]);
+}
+
+/// The law "Waiting". Three propositions have reserved all that a limit allows, so no mix of outcomes and merges may free a unit.
+#[tokio::test(start_paused = true)]
+async fn a_strict_limit_counts_each_proposition_once_wherever_its_outcomes_move() {
+    for seed in 0..soak(60) {
+        let bytes = Vec::from_iter((0..64).map(|index| xxh3_64(format!("{seed} {index}").as_bytes()) as u8));
+        let mut choices = Choices::new(&bytes);
+        let shop = Shop::open().await;
+        limit_to_four(&shop, seed % 3).await;
+
+        // A reservation of a global cap follows a merge only if the target's shard has a free unit.
+        let ids = if seed % 3 == 1 { ["ann", "ann"] } else { ["ann", "old"] };
+        let mut decisions = Vec::new();
+        for _ in 0..3 {
+            shop.node.clock.advance(Duration::from_secs(1));
+            let customer = *choices.pick(&ids);
+            decisions.push((customer, shop.recommend(customer).await));
+        }
+
+        // Each proposition is viewed at most once, so that no impression is left without one.
+        let mut unseen = decisions.clone();
+        let merges_at = choices.below(5);
+        let mut story = Vec::new();
+        for turn in 0..5 {
+            shop.node.clock.advance(Duration::from_secs(1));
+            if turn == merges_at {
+                shop.post("profiles/ann/merge", json!({"from": "old"})).await;
+            }
+
+            let is_view = !unseen.is_empty() && choices.below(3) == 0;
+            let (customer, decision) =
+                if is_view { unseen.remove(choices.below(unseen.len())) } else { choices.pick(&decisions).clone() };
+            let mut outcome = unnamed(customer, if is_view { "impression" } else { "click" });
+            if choices.below(2) == 0 {
+                outcome = with(outcome, json!({"recommendationId": decision["recommendationId"], "rank": 1}));
+            }
+            story.push(outcome.clone());
+            shop.report("respond", outcome).await;
+        }
+
+        // A returned unit reaches the shard through the ledger.
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let counts = [&shop.recommend("ann").await["count"], &shop.recommend("ann").await["count"]].map(Value::clone);
+        assert_eq!(counts, [1, 0], "seed {seed}, merge at {merges_at}: {story:#?}");
+    }
+}
+
+/// Allows four impressions, by a profile cap, a global cap or a contact policy.
+async fn limit_to_four(shop: &Shop, kind: u32) {
+    let caps = ["profile", "global"].get(kind as usize).map(|scope| json!({"scope": scope, "limit": 4, "per": "day"}));
+    shop.put("offers/a", json!({"caps": Vec::from_iter(caps)})).await;
+    if kind == 1 {
+        await_account(shop, "2026-06-01").await;
+    } else if kind == 2 {
+        let policy =
+            json!({"name": "Four", "ruleType": "frequency_cap", "config": {"maxPerDay": 4, "enforcement": "strict"}});
+        shop.post("contact-policies", policy).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

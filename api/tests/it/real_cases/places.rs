@@ -190,6 +190,25 @@ async fn a_moved_order_uses_the_unit_that_its_new_proposition_has_reserved() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_proposition_keeps_the_last_unit_of_its_placement_when_its_impression_moves_away() {
+    let shop = shop().await;
+    let cap = json!({"scope": "global", "limit": 1, "placementId": "app-top", "enforcement": "strict"});
+    shop.put("offers/a", json!({"caps": [cap], "restart": true})).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    let seen = decide(&shop, "ann", "web").await;
+    let waiting = decide(&shop, "ann", "app").await;
+    report(&shop, "ann", json!({"outcome": "click"})).await;
+    shop.show(&seen).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    let other = shop.post("recommend", json!({"customerId": "ben", "channel": "app", "placement": "app-top"})).await;
+    assert_eq!(other["count"], 0);
+    shop.show(&waiting).await;
+    assert_eq!(shop.get("reports?groupBy=offer").await["items"][0]["impressions"], 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_view_moves_the_impression_that_it_confirms_to_the_caps_of_its_own_placement() {
     let shop = shop().await;
     let side = json!({"id": "side", "name": "Side", "offerId": "A", "channelId": "web", "placementId": "web-side"});

@@ -8,13 +8,17 @@ use serde_json::{Value, json};
 use super::{NOTHING, Shop, names};
 use crate::node::{Reply, key_of};
 
-async fn keyed(shop: &Shop, method: &str, path: &str, body: &Value) -> Reply {
+pub(super) async fn try_keyed(shop: &Shop, method: &str, path: &str, body: &Value) -> Reply {
     let request = Request::builder()
         .method(method)
         .uri(format!("/api/v1/{path}"))
         .header("X-API-Key", key_of(Role::Admin))
         .header("Idempotency-Key", "m");
-    let reply = shop.node.send(request.body(Body::from(body.to_string())).unwrap()).await;
+    shop.node.send(request.body(Body::from(body.to_string())).unwrap()).await
+}
+
+pub(super) async fn keyed(shop: &Shop, method: &str, path: &str, body: &Value) -> Reply {
+    let reply = try_keyed(shop, method, path, body).await;
     assert_eq!(reply.status, 200, "{}", reply.json());
     reply
 }

@@ -164,8 +164,8 @@ impl<L: StateReader> Draft<'_, L> {
                 outcome.implied = Some(Implied::new(claim.origin, &candidate.caps, &candidate.feeds));
             }
 
-            let joined = self.add_outcome(id, profile, outcome, &mut answer);
-            self.return_spare(joined.spare);
+            let mut joined = self.add_outcome(id, profile, outcome, &mut answer);
+            self.finish_join(profile, &mut joined);
             claim.proposition = joined.proposition;
         }
 
@@ -274,8 +274,8 @@ impl<L: StateReader> Draft<'_, L> {
             });
         } else if let Some(mut outcome) = removed {
             outcome.implied = None;
-            let joined = self.add_outcome(id, profile, outcome, &mut Responded::default());
-            self.return_spare(joined.spare);
+            let mut joined = self.add_outcome(id, profile, outcome, &mut Responded::default());
+            self.finish_join(profile, &mut joined);
         }
         order.add_candidate(mention);
     }

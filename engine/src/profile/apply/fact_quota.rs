@@ -147,7 +147,7 @@ impl Profile {
             true => [event, CountEvent::Impression].contains(&held.count_on),
             false => respond.proposition.is_none() && held.count_on == event,
         });
-        has_unit || history.policy_holds.iter().any(|hold| is_named(hold.decision, hold.rank))
+        has_unit || history.waiting_policy_holds().any(|hold| is_named(hold.decision, hold.rank))
     }
 
     /// Returns the size of the events without an order and of the metrics, in bytes.

@@ -283,6 +283,11 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Expect { from, through } => self.expect(&mut profile, merge, from, through.as_ref())?,
             MergeStep::NoteReturn(other) => self.note_return(&mut profile, merge.merge, other.as_ref())?,
             MergeStep::NoteGiven { person, opt_outs } => self.note_given(&id, &mut profile, person, opt_outs),
+            MergeStep::NoteParent(parent) if is_sealed(&profile, merge.merge) => {
+                self.note_parent(&id, &mut profile, parent)
+            }
+            MergeStep::OptIn { .. } if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
+            MergeStep::OptIn { patch, kept } => profile.interactions.get_or_insert_default().lift(patch, kept),
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
             MergeStep::Receive(transfer) => self.receive(&mut profile, merge, transfer)?,
             MergeStep::Leave if is_sealed(&profile, merge.merge) => self.leave(&id, &mut profile),
@@ -311,7 +316,7 @@ impl<L: StateReader> Draft<'_, L> {
                 self.redirect(&id, &mut profile, from, into)
             }
             MergeStep::Remember { into, left } => self.remember(&id, &mut profile, into, left)?,
-            MergeStep::Leave | MergeStep::Reopen | MergeStep::Redirect { .. } => {}
+            MergeStep::Leave | MergeStep::Reopen | MergeStep::Redirect { .. } | MergeStep::NoteParent(_) => {}
         }
         self.store_profile(id, profile);
         Ok(())
@@ -446,9 +451,12 @@ impl<L: StateReader> Draft<'_, L> {
             target.receive_opt_outs(source, &ids);
         }
 
+        // These count toward the size limits, but become the target's only when they are reserved again.
+        let promised = transfer.units.held.iter().filter(|unit| self.now() < unit.expires_at).count();
         let sides = [&*profile, &other].map(Profile::unnamed_outcomes);
         let uplift = profile.take_in(other, key_scope(&from))?;
-        if profile.has_too_many_values(names.words()) {
+        let fits = profile.interactions.as_ref().is_none_or(|history| history.is_within_limits(promised));
+        if !fits || profile.has_too_many_values(names.words()) {
             return Err(Refusal::ProfileTooLarge);
         }
         self.tally(&merge.tenant, uplift.into_iter().map(TallyUpdate::Contribution));
@@ -509,8 +517,8 @@ impl<L: StateReader> Draft<'_, L> {
         let person = history.merges.away().map(|away| self.digest_of_person(&id.tenant, &away.into));
         let moved_orders = person.map(|person| history.moved_orders_after_leaving(person)).unwrap_or_default();
         let InteractionHistory { mut merges, opt_outs, .. } = *history;
-        if let Some(person) = person {
-            merges.note_given(&opt_outs, person);
+        for receiver in merges.noted_parents().to_vec().into_iter().chain(person) {
+            merges.note_given(&opt_outs, receiver);
         }
 
         let leaving = Leaving::Gone(until, opt_outs);
@@ -592,6 +600,15 @@ impl<L: StateReader> Draft<'_, L> {
         profile.interactions.get_or_insert_default().merges.note_given(&own, person);
     }
 
+    fn note_parent(&self, id: &ProfileId, profile: &mut Profile, parent: &CustomerId) {
+        let parent = self.digest_of_person(&id.tenant, parent);
+        profile.interactions.get_or_insert_default().merges.change(|known| {
+            if !known.noted_parents.contains(&parent) {
+                known.noted_parents.push(parent);
+            }
+        });
+    }
+
     fn suppress(
         &self,
         id: &ProfileId,
@@ -619,7 +636,10 @@ impl<L: StateReader> Draft<'_, L> {
     fn reopen(&mut self, profile: &mut Profile) {
         let interactions = profile.interactions.get_or_insert_default();
         let units = interactions.merges.sealed().cloned().unwrap_or_default();
-        interactions.merges.change(|known| known.away = None);
+        interactions.merges.change(|known| {
+            known.away = None;
+            known.noted_parents.clear();
+        });
         self.take_anew(profile, &units);
     }
 

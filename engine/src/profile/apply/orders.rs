@@ -271,9 +271,9 @@ impl<L: StateReader> Draft<'_, L> {
             || profile.offer_facts().has_order(respond.offer, order.hash);
         if respond.outcome != REDEMPTION && may_add {
             let arrived_at = known.arrival(self.trust.into(), respond.client_time.unwrap_or(self.now()), self.now());
-            let joined = self.join(id, profile, respond, arrived_at, answer)?;
+            let mut joined = self.join(id, profile, respond, arrived_at, answer)?;
             claim.proposition = joined.proposition;
-            self.return_spare(joined.spare);
+            self.finish_join(profile, &mut joined);
         }
 
         if answer.repeat {

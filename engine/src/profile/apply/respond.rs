@@ -296,7 +296,7 @@ impl<L: StateReader> Draft<'_, L> {
 
             let seen = respond.dimensions().at(now);
             let value = respond.value.map(|amount| amount.value);
-            profile.count_impression(seen, shown, std::iter::empty());
+            profile.expose(seen);
             profile.measure_outcome(respond, true, now);
             profile.interactions.get_or_insert_default().note_impression_value(seen, value);
             Some(charge.booked(now, units))
@@ -305,7 +305,7 @@ impl<L: StateReader> Draft<'_, L> {
         if respond.proposition.is_none() {
             profile.book_new_outcome(origin, booked);
         }
-        self.return_spare(joined.spare);
+        self.finish_join(profile, &mut joined);
 
         if respond.sentiment == Sentiment::Positive && joined.confirmed.is_none() {
             profile.interactions.get_or_insert_default().note_positive(respond.offer, now);

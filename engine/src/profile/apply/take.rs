@@ -293,6 +293,7 @@ impl<L: StateReader> Draft<'_, L> {
                             rank,
                             counted: policy.counted,
                             expires_at: policy.expires_at,
+                            is_suspended: false,
                         }),
                         None => missing.note(proposition.offer, None),
                     }

@@ -10,7 +10,6 @@ use crate::model::settings::quotas::{Quotas, ShardTable};
 use crate::profile::apply::draft::{Draft, Writes};
 use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::{Names, Refusal};
-use crate::profile::command::patch::SetPatch;
 use crate::profile::command::trust::{Evictions, Trust};
 use crate::profile::command::{MergeStep, ShardOp};
 use crate::profile::ledger::facts::Order;
@@ -118,7 +117,7 @@ impl ShardOp {
             ShardOp::Merge(merge) => match &merge.step {
                 // A full table must not keep the opt-out from the person's own profile.
                 MergeStep::Remember { left, .. } => {
-                    (left.opt_outs == SetPatch::default()).then_some((&merge.tenant, Priority::OptOut))
+                    left.opt_outs.is_empty().then_some((&merge.tenant, Priority::OptOut))
                 }
                 MergeStep::Expect { .. } | MergeStep::Seal { .. } => Some((&merge.tenant, Priority::Data)),
                 MergeStep::Receive(_) => Some((&merge.tenant, Priority::Transfer)),
@@ -130,7 +129,9 @@ impl ShardOp {
                 | MergeStep::Suppress { .. }
                 | MergeStep::Redirect { .. }
                 | MergeStep::NoteGiven { .. }
+                | MergeStep::NoteParent(_)
                 | MergeStep::NoteReturn(_)
+                | MergeStep::OptIn { .. }
                 | MergeStep::Unlink => None,
             },
             ShardOp::ListErasure { tenant, .. } => Some((tenant, Priority::Traffic)),

@@ -101,21 +101,30 @@ pub enum MergeStep {
     /// At each of that id's own aliases: allow a merge into that id in place of the link that the step names.
     /// It is refused if that link has ended.
     NoteReturn(Option<CustomerId>),
+    /// At the sealed source: note that this alias of the target remembers the source's opt-outs. They count as given to
+    /// that alias from `Leave` on, so a merge that is abandoned gives nothing.
+    NoteParent(CustomerId),
+    /// At an alias and at its parents, once their person has accepted an opt-in under that alias: lift the id's own opt-outs.
+    OptIn {
+        /// The accepted change. Only its removals apply.
+        patch: SetPatch<OptOut>,
+        /// The opt-outs that stay, because the person has them now. So a late retry undoes no later opt-out.
+        kept: Vec<OptOut>,
+    },
 }
 
 /// The parts of a call under a merged id that must still hold for that id after its link has ended.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct LeftBehind {
-    /// The call's change to the opt-outs.
-    pub opt_outs: SetPatch<OptOut>,
+    /// The opt-outs that the call adds.
+    pub opt_outs: Vec<OptOut>,
     /// The hash of each `orderId` that the call names, and the time at which that order expires.
     pub(crate) orders: Vec<(u64, Timestamp)>,
 }
 
 impl LeftBehind {
     /// Nothing, for a call that has neither opt-outs nor orders.
-    pub const NOTHING: &LeftBehind =
-        &LeftBehind { opt_outs: SetPatch { clear: false, remove: Vec::new(), add: Vec::new() }, orders: Vec::new() };
+    pub const NOTHING: &LeftBehind = &LeftBehind { opt_outs: Vec::new(), orders: Vec::new() };
 
     /// Adds an order that expires at `until`.
     pub fn add_order(&mut self, order_id: &str, until: Timestamp) {
@@ -124,8 +133,7 @@ impl LeftBehind {
 
     /// Returns what a merged profile brings to the customer whose id has the keyed hash `person`.
     pub fn of_merged(history: &InteractionHistory, person: u64) -> Self {
-        let opt_outs = SetPatch { add: history.opt_outs_for(&[person]), ..SetPatch::default() };
-        LeftBehind { opt_outs, orders: history.moving_orders().collect() }
+        LeftBehind { opt_outs: history.opt_outs_for(&[person]), orders: history.moving_orders().collect() }
     }
 
     /// Returns the same without its orders.
@@ -138,7 +146,7 @@ impl LeftBehind {
     pub fn of(op: &ShardOp) -> Self {
         let mut left = LeftBehind::default();
         if let ShardOp::PatchProfile { patch, .. } = op {
-            left.opt_outs.clone_from(&patch.opt_outs);
+            left.opt_outs.clone_from(&patch.opt_outs.add);
         } else if let ShardOp::Past(past) = op {
             let orders = past.records.iter().filter_map(|record| record.order.as_deref());
             orders.filter(|order| !order.id.is_empty()).for_each(|order| left.add_order(&order.id, order.until));

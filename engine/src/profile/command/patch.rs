@@ -77,6 +77,18 @@ pub struct SetPatch<T> {
     pub add: Vec<T>,
 }
 
+impl<T: PartialEq> SetPatch<T> {
+    /// Returns true if the patch clears the set or removes members.
+    pub fn has_removals(&self) -> bool {
+        self.clear || !self.remove.is_empty()
+    }
+
+    /// Returns true if the patch clears the set or removes this member, even if it then adds it again.
+    pub(crate) fn removes(&self, member: &T) -> bool {
+        self.clear || self.remove.contains(member)
+    }
+}
+
 impl<T> Default for SetPatch<T> {
     fn default() -> Self {
         SetPatch { clear: false, remove: Vec::new(), add: Vec::new() }

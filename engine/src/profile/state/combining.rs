@@ -19,11 +19,11 @@ use crate::time::{Span, Timestamp};
 
 impl Profile {
     /// Merges `other` into this profile. Expired data must already be removed from `other`. The idempotency keys of
-    /// `other` are XORed with `scope`. The caller adds the opt-outs, orders and receipts, checks the size of the
-    /// values, and books the returned changes of the uplift counters. O(size of both · log).
+    /// `other` are XORed with `scope`. The caller adds the opt-outs, orders and receipts, checks the size
+    /// limits, and books the returned changes of the uplift counters. O(size of both · log).
     ///
     /// # Errors
-    /// The combined profile exceeds a limit. The caller must then discard `self`.
+    /// The counts or the codes do not fit. The caller must then discard `self`.
     pub(crate) fn take_in(&mut self, other: Profile, scope: u128) -> Result<Vec<Contribution>, Refusal> {
         self.attributes = self.attributes.or(&other.attributes);
         let segments: BTreeSet<_> = self.segments.iter().chain(&other.segments).copied().collect();
@@ -109,12 +109,13 @@ impl InteractionHistory {
         self.metrics.take_in(other.metrics);
         let uplift = self.experiments.take_in(other.experiments);
         self.events.take_in(&other.events);
-        if self.is_within_limits() { Ok(uplift) } else { Err(Refusal::ProfileTooLarge) }
+        Ok(uplift)
     }
 
-    /// Returns true if the cap counters, reservations, holds, experiments and stored answers are within their limits.
-    fn is_within_limits(&self) -> bool {
-        let held = self.reservations.len();
+    /// Returns true if the cap counters, reservations, holds, experiments and stored answers are within their limits,
+    /// also with `more` reservations.
+    pub(crate) fn is_within_limits(&self, more: usize) -> bool {
+        let held = self.reservations.len() + more;
         self.cap_uses.len() + held <= INTERACTIONS_PER_PROFILE
             && self.rolling_times() + held <= ROLLING_TIMES_PER_PROFILE
             && self.policy_holds.len() <= INTERACTIONS_PER_PROFILE

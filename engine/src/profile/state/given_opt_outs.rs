@@ -52,9 +52,9 @@ impl InteractionHistory {
         }
     }
 
-    /// Removes the id's own opt-outs that `patch` clears or removes.
-    pub(crate) fn lift(&mut self, patch: &SetPatch<OptOut>) {
-        let is_lifted = |opt_out: &OptOut| patch.clear || patch.remove.contains(opt_out);
+    /// Removes the id's own opt-outs that `patch` clears or removes, except those that are `kept`.
+    pub(crate) fn lift(&mut self, patch: &SetPatch<OptOut>, kept: &[OptOut]) {
+        let is_lifted = |opt_out: &OptOut| patch.removes(opt_out) && !kept.contains(opt_out);
         self.merges.forget_given(|given| is_lifted(&given.opt_out));
         let own = self.merges.opt_outs_of_alias().unwrap_or(&mut self.opt_outs);
         own.retain(|opt_out| !is_lifted(opt_out));

@@ -99,9 +99,8 @@ impl<L: StateReader> Draft<'_, L> {
 
         let person = self.digest_of_person(&id.tenant, into);
         let history = profile.interactions.get_or_insert_default();
-        history.lift(&left.opt_outs);
-        left.opt_outs.add.iter().for_each(|opt_out| history.bar(*opt_out));
-        history.merges.note_given(&left.opt_outs.add, person);
+        left.opt_outs.iter().for_each(|opt_out| history.bar(*opt_out));
+        history.merges.note_given(&left.opt_outs, person);
 
         let merges = &mut history.merges;
         let is_of_another = |hash| merges.moved_by_hash(hash).is_some_and(|known| known.person != person);

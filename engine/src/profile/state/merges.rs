@@ -44,6 +44,8 @@ pub(crate) struct Known {
     pub(crate) moved_orders: Vec<MovedOrder>,
     /// The customers who have received the id's own opt-outs, oldest first.
     pub(crate) given_opt_outs: Vec<GivenOptOut>,
+    /// The keyed hashes of the [parents](crate::profile::command::MergeStep::NoteParent) of a sealed profile.
+    pub(crate) noted_parents: Vec<u64>,
     /// The other id of an unfinished [return](crate::profile::command::MergeStep::NoteReturn), and the expiry of this note.
     pub(crate) returning: Option<(CustomerId, Timestamp)>,
 }
@@ -385,6 +387,10 @@ impl Merges {
         self.0.as_ref()?.returning.as_ref().map(|(person, _)| person)
     }
 
+    pub(crate) fn noted_parents(&self) -> &[u64] {
+        self.0.as_ref().map_or(&[], |known| &known.noted_parents)
+    }
+
     pub(crate) fn given_opt_outs(&self) -> &[GivenOptOut] {
         self.0.as_ref().map_or(&[], |known| &known.given_opt_outs)
     }
@@ -465,7 +471,8 @@ impl Merges {
         let arrivals = self.arrivals().iter().map(|arrival| size_of::<Arrival>() + arrival.from.0.len());
         let hashes =
             size_of_val(self.former_ids()) + size_of_val(self.erased_orders()) + size_of_val(self.moved_orders());
-        let of_links = size_of_val(self.ended_links()) + size_of_val(self.given_opt_outs());
+        let of_links =
+            size_of_val(self.ended_links()) + size_of_val(self.given_opt_outs()) + size_of_val(self.noted_parents());
         let returning = self.returning().map_or(0, |person| person.0.len());
         size_of::<Known>() + away + returning + arrivals.sum::<usize>() + hashes + of_links
     }

@@ -472,6 +472,8 @@ pub struct PolicyHold {
     pub counted: Counted,
     /// Time when the hold expires.
     pub expires_at: Timestamp,
+    /// True while an impression counts in place of the hold. The hold stays, because that impression can still move.
+    pub is_suspended: bool,
 }
 
 /// A reservation that expired or was released before its cap unit was used.

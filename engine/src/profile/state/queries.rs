@@ -58,7 +58,7 @@ impl Profile {
         let older =
             if window.contains(interactions.older_until, now) { u64::from(interactions.older(counted)) } else { 0 };
         let held =
-            interactions.policy_holds.iter().filter(|hold| hold.counted == counted && now < hold.expires_at).count();
+            interactions.waiting_policy_holds().filter(|hold| hold.counted == counted && now < hold.expires_at).count();
         older + held as u64
     }
 

@@ -345,7 +345,13 @@ impl Full {
                 expires_at,
                 offer: OfferKey(0),
             });
-            interactions.policy_holds.push(PolicyHold { decision, rank: 1, counted: Counted::All, expires_at });
+            interactions.policy_holds.push(PolicyHold {
+                decision,
+                rank: 1,
+                counted: Counted::All,
+                expires_at,
+                is_suspended: false,
+            });
         }
         interactions
             .opt_outs

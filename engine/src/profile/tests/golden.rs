@@ -354,7 +354,7 @@ fn totals_for_a_generation_keep_their_bytes() {
 #[test]
 fn what_a_merged_id_remembers_keeps_its_bytes() {
     let left = crate::profile::command::LeftBehind { orders: vec![(3, Timestamp(5))], ..Default::default() };
-    assert_eq!(encode(&MergeStep::Remember { into: CustomerId::new("a"), left }), [11, 1, 97, 0, 0, 0, 1, 3, 10]);
+    assert_eq!(encode(&MergeStep::Remember { into: CustomerId::new("a"), left }), [11, 1, 97, 0, 1, 3, 10]);
 
     let moved =
         crate::profile::state::merges::MovedOrder { hash: 3, until: Timestamp(5), person: 7, is_of_last_link: true };
@@ -514,7 +514,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let merge = |step| ShardOp::Merge(Box::new(merge(step)));
     let expect = MergeStep::Expect { from: bob.clone(), through: None };
     let seal = MergeStep::Seal { into: bob };
-    let steps: [(MergeStep, &[u8]); 13] = [
+    let steps: [(MergeStep, &[u8]); 15] = [
         (expect.clone(), b"\0\x03bob\0"),
         (seal.clone(), b"\x01\x03bob"),
         (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
@@ -528,6 +528,8 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         (MergeStep::Redirect { from: ann.clone(), into: CustomerId::new("cy") }, b"\x0a\x03ann\x02cy"),
         (MergeStep::NoteGiven { person: ann.clone(), opt_outs: Vec::new() }, b"\x0c\x03ann\0"),
         (MergeStep::NoteReturn(Some(CustomerId::new("cy"))), b"\x0d\x01\x02cy"),
+        (MergeStep::NoteParent(CustomerId::new("cy")), b"\x0e\x02cy"),
+        (MergeStep::OptIn { patch: Default::default(), kept: Vec::new() }, b"\x0f\0\0\0\0"),
     ];
     for (step, bytes) in steps {
         let bytes = [b"\x0d\x04acme\x03ann\x07", bytes].concat();
@@ -554,7 +556,10 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         }
         let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
         let id = ProfileId { tenant: TenantId::new("acme"), customer: ann.clone() };
-        assert_eq!(encode(state.profile(&id).unwrap().merges().unwrap()), [b"\x01", bytes, b"\0\0\0\0\0\0\0"].concat());
+        assert_eq!(
+            encode(state.profile(&id).unwrap().merges().unwrap()),
+            [b"\x01", bytes, b"\0\0\0\0\0\0\0\0"].concat()
+        );
         let restored = ShardState::decode_chunks(&pieces).unwrap();
         assert_eq!((restored.hash(), restored.is_merging()), (state.hash(), state.is_merging()));
         assert_eq!(restored.profile(&id), state.profile(&id));
@@ -573,7 +578,7 @@ fn inconsistent_metrics_experiments_and_merges_do_not_decode() {
     let without_windows = decode::<Experiments>("a participation", &[1, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     assert!(without_windows.unwrap_err().to_string().contains("inconsistent"));
     assert!(
-        decode::<Merges>("neither source nor target", &[1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0])
+        decode::<Merges>("neither source nor target", &[1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0])
             .unwrap_err()
             .to_string()
             .contains("contradict")

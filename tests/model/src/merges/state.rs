@@ -317,7 +317,9 @@ impl Merges {
             | MergeStep::Suppress { .. }
             | MergeStep::Remember { .. }
             | MergeStep::NoteGiven { .. }
+            | MergeStep::NoteParent(_)
             | MergeStep::NoteReturn(_)
+            | MergeStep::OptIn { .. }
             | MergeStep::Unlink => {}
         }
     }

@@ -433,6 +433,7 @@ fn happen(
         }),
         12..=14 => use_cap(catalog, at, interactions, offer, dice),
         15 => interactions.policy_holds.push(PolicyHold {
+            is_suspended: false,
             decision: DecisionId(1),
             rank: 1,
             counted: dice.pick(&[

@@ -464,8 +464,7 @@ fn describe<'a>(
         caps: caps(names, &history, &at.frame, now),
         reservations: interactions.reservations.iter().map(|held| names.reservation(held)).collect(),
         policy_holds: interactions
-            .policy_holds
-            .iter()
+            .waiting_policy_holds()
             .map(|hold| PolicyHeld {
                 of: names.counted(hold.counted),
                 decision: decision_id(hold.decision),

@@ -6,6 +6,7 @@ use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 
 use super::{is_refused_as_moved, merge, opt_out, order, status, try_order};
+use crate::real_cases::retries::{keyed, try_keyed};
 use crate::real_cases::{Shop, names};
 
 const DEVICE: &str = "visitor:web:v";
@@ -22,10 +23,16 @@ async fn is_out(shop: &Shop, id: &str) -> bool {
     names(&shop.simulate(id).await).is_empty()
 }
 
-/// Reports the order `1`, and rewrites true unless it is a repeat or has moved.
+/// Reports the order `1`, and returns true unless it is a repeat or has moved.
 async fn counts_order(shop: &Shop, id: &str) -> bool {
     let answer = try_order(shop, id, "1", 100).await;
     answer["repeat"] != true && !is_refused_as_moved(&answer)
+}
+
+async fn set_quota(shop: &Shop, name: &str, limit: u64) {
+    let body = json!({name: limit}).to_string();
+    let reply = shop.node.call_as(Role::Operator, "PUT", "/cluster/tenants/default/quotas?wait=all", &body).await;
+    assert!(reply.status.is_success());
 }
 
 async fn person_of(shop: &Shop, id: &str) -> String {
@@ -33,7 +40,7 @@ async fn person_of(shop: &Shop, id: &str) -> String {
     profile["customerId"].as_str().unwrap_or(id).to_owned()
 }
 
-/// Rewrites a shop in which Ann has lifted an opt-out that she got from her device.
+/// Returns a shop in which Ann has lifted an opt-out that she got from her device.
 async fn after_opt_in() -> Shop {
     let shop = Shop::open().await;
     opt_out(&shop, DEVICE).await;
@@ -144,6 +151,34 @@ async fn an_opt_in_under_an_alias_holds_after_the_alias_has_ended() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_opt_in_under_an_alias_lifts_nothing() {
+    let shop = Shop::open().await;
+    opt_out(&shop, "lead").await;
+    link(&shop, "lead", "ann").await;
+    set_quota(&shop, "eventKeys", 0).await;
+
+    let refused = try_keyed(&shop, "PATCH", "profiles/lead/preferences", &json!({"optIn": [{"scope": "all"}]})).await;
+    assert_eq!(refused.status, 429);
+
+    delete(&shop, "lead/alias").await;
+    assert!(is_out(&shop, "lead").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retried_opt_in_under_an_alias_does_not_lift_its_later_opt_out() {
+    let shop = Shop::open().await;
+    link(&shop, "lead", "ann").await;
+    let opt_in = json!({"optIn": [{"scope": "all"}]});
+
+    keyed(&shop, "PATCH", "profiles/lead/preferences", &opt_in).await;
+    opt_out(&shop, "lead").await;
+    keyed(&shop, "PATCH", "profiles/lead/preferences", &opt_in).await;
+
+    delete(&shop, "lead/alias").await;
+    assert!(is_out(&shop, "lead").await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn ending_an_alias_takes_back_the_ids_that_came_with_it() {
     let shop = Shop::open().await;
     shop.put("profiles/ben", json!({"attributes": {"city": "Bonn"}})).await;
@@ -190,27 +225,22 @@ async fn an_id_whose_own_alias_has_ended_is_not_taken_back() {
 #[tokio::test(start_paused = true)]
 async fn a_retry_takes_back_the_aliases_that_a_full_quota_has_refused() {
     let shop = Shop::open().await;
-    let set_quota = async |bytes: u64| {
-        let body = json!({"profileBytes": bytes}).to_string();
-        let reply = shop.node.call_as(Role::Operator, "PUT", "/cluster/tenants/default/quotas?wait=all", &body).await;
-        assert!(reply.status.is_success());
-    };
     for (from, into) in [("lead", "ann"), ("ann", "ben")] {
         link(&shop, from, into).await;
     }
 
-    set_quota(1).await;
+    set_quota(&shop, "profileBytes", 1).await;
     assert_eq!(status(&shop, "DELETE", "profiles/ann/alias", Value::Null).await, 409);
     assert_eq!(person_of(&shop, "lead").await, "lead");
 
     // A sign-in makes Ann's id forget its link.
-    set_quota(1 << 30).await;
+    set_quota(&shop, "profileBytes", 1 << 30).await;
     link(&shop, DEVICE, "ann").await;
     delete(&shop, "ann/alias").await;
     assert_eq!(person_of(&shop, "lead").await, "ann");
 }
 
-/// Rewrites a shop in which Ann was wrongly merged into Ben, and `id` into Ann before or after that.
+/// Returns a shop in which Ann was wrongly merged into Ben, and `id` into Ann before or after that.
 async fn after_wrong_merge(id: &str, is_before: bool) -> Shop {
     let shop = Shop::open().await;
     let mut merges = [("ann", "ben"), (id, "ann")];

@@ -1,7 +1,7 @@
 //! Keeps links, implied impressions and withheld outcomes equal to the attribution of the facts (docs/adr/0079).
 
 pub(super) mod places;
-mod vacated;
+mod waiting;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ pub(super) struct Spare {
     spent_at: Timestamp,
 }
 
-/// The effect of a new outcome on the attribution of its offer.
+/// The effect of a new outcome on the attribution of its offer. The caller must hand it to [`Draft::finish_join`].
 #[derive(Default)]
 pub(super) struct Joined {
     /// The proposition that the outcome has named or joined.
@@ -43,8 +43,10 @@ pub(super) struct Joined {
     pub(super) confirmed: Option<(Exposure, Arc<Implied>)>,
     /// True if the outcome has implied an impression.
     pub(super) has_implied: bool,
-    /// The caller must hand these units to `return_spare`.
+    /// The units that a new impression may take over. [`Draft::finish_join`] returns the rest.
     pub(super) spare: Vec<Spare>,
+    /// The reservations of the propositions that have lost their impression, which [`Draft::finish_join`] renews.
+    missing: Vec<Reservation>,
 }
 
 /// The outcome types that each proposition has, with the place of one such outcome. They are the training labels.
@@ -78,8 +80,8 @@ impl<L: StateReader> Draft<'_, L> {
         self.return_spare(spare);
 
         profile.interactions.get_or_insert_default().offers.outcomes.replace(vec![(index, None)]);
-        let joined = self.relink(id, profile, offer, (before, None), &mut Responded::default());
-        self.return_spare(joined.spare);
+        let mut joined = self.relink(id, profile, offer, (before, None), &mut Responded::default());
+        self.finish_join(profile, &mut joined);
         outcome
     }
 
@@ -91,8 +93,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         for offer in offers {
             let before = labels(profile.offer_facts().outcomes_of(offer));
-            let joined = self.relink(id, profile, offer, (before, None), &mut Responded::default());
-            self.return_spare(joined.spare);
+            let mut joined = self.relink(id, profile, offer, (before, None), &mut Responded::default());
 
             // The other profile has counted these impressions already.
             let after = labels(profile.offer_facts().outcomes_of(offer));
@@ -102,6 +103,7 @@ impl<L: StateReader> Draft<'_, L> {
             for held in profile.interactions.get_or_insert_default().reservations.take(is_shown) {
                 self.give_back(held.account);
             }
+            self.finish_join(profile, &mut joined);
         }
     }
 
@@ -120,7 +122,9 @@ impl<L: StateReader> Draft<'_, L> {
         let stored = profile.offer_facts().outcomes();
         let own_link = links.iter().find(|link| Some(link.index) == own);
         let own_type = own.map(|own| stored[own].outcome);
-        let mut joined = Joined { proposition: own_link.and_then(|link| link.proposition), ..Joined::default() };
+        let mut joined =
+            Joined { proposition: own_link.and_then(|link| link.proposition), missing, ..Joined::default() };
+        let is_final = own.is_some_and(|own| stored[own].is_named && stored[own].outcome == IMPRESSION);
 
         let is_stale = |link: &&Link| {
             let outcome = &stored[link.index];
@@ -163,9 +167,8 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
 
-        self.reserve_if_free(profile, missing);
-
-        let facts = &mut profile.interactions.get_or_insert_default().offers;
+        let history = profile.interactions.get_or_insert_default();
+        let facts = &mut history.offers;
         changed.retain(|(link, outcome)| !link.is_superseded && facts.outcomes[link.index] != *outcome);
         let updates = changed.into_iter().map(|(link, outcome)| (link.index, Some(outcome)));
         let removals = links.iter().filter(|link| link.is_superseded).map(|link| (link.index, None));
@@ -174,6 +177,7 @@ impl<L: StateReader> Draft<'_, L> {
         let after = labels(facts.outcomes_of(offer));
         let has_label = |id| after.range((id, OutcomeKey(0))..=(id, OutcomeKey(u16::MAX))).next().is_some();
         facts.mark_joined(offer, has_label);
+        history.update_policy_holds(&before, &after, joined.proposition.filter(|_| is_final));
 
         let gained = || after.iter().filter(|(label, _)| !before.contains_key(label));
         joined.newly_shown = gained().find(|((_, outcome), _)| *outcome == IMPRESSION).map(|((shown, _), _)| *shown);
@@ -261,10 +265,9 @@ impl<L: StateReader> Draft<'_, L> {
     ) {
         let is_in_profile = profile.counts_implied(outcome.shown.offer, link.proposition);
 
-        // An impression that moves to a proposition with reservations or policy holds is counted again, so that it uses them.
+        // An impression that moves to a proposition with reservations is counted again, so that it uses them.
         let has_units = |history: &InteractionHistory| {
             history.reservations.iter().any(|held| held.awaits_impression_of(link.proposition))
-                || history.policy_holds.iter().any(|hold| Some((hold.decision, hold.rank)) == link.proposition)
         };
         let finds_units =
             link.proposition != outcome.proposition() && profile.interactions.as_deref().is_some_and(has_units);
@@ -302,7 +305,9 @@ impl<L: StateReader> Draft<'_, L> {
         let subject = (shown.offer, proposition, CountEvent::Impression);
         let (charge, units) = self.use_cap_units(profile, &caps, subject, spare, answer);
         if is_in_profile {
-            profile.count_impression(shown.moved_to(self.now()), proposition, implied.feeds.iter());
+            profile.expose(shown.moved_to(self.now()));
+            let metrics = &mut profile.interactions.get_or_insert_default().metrics;
+            implied.feeds.iter().for_each(|feed| metrics.feed(feed, self.now()));
         }
         implied.booked = Some(Booked { is_in_profile, ..charge.booked(self.now(), units) });
 
@@ -346,7 +351,7 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Returns the units that no impression has taken over.
-    pub(super) fn return_spare(&mut self, spare: Vec<Spare>) {
+    fn return_spare(&mut self, spare: Vec<Spare>) {
         for unit in spare {
             if let TakeAccount::Global { account, amount } = unit.account {
                 self.refund_units(account, amount, unit.spent_at);
@@ -434,9 +439,9 @@ impl<L: StateReader> Draft<'_, L> {
         self.move_outcome(id, profile, &mut outcome, proposition.map(|proposition| proposition.id()));
 
         let mut answer = Responded::default();
-        let joined = self.add_outcome(id, profile, outcome.clone(), &mut answer);
+        let mut joined = self.add_outcome(id, profile, outcome.clone(), &mut answer);
         outcome.link(joined.proposition);
-        self.return_spare(joined.spare);
+        self.finish_join(profile, &mut joined);
 
         let Some(own) = outcome.own_count() else { return };
         let occurrence = Occurrence::new(outcome.shown.into(), outcome.outcome, own.value);
@@ -529,20 +534,6 @@ impl OutcomeFact {
 }
 
 impl Profile {
-    /// Adds an impression to the history and to the metrics, and ends the policy holds of its proposition.
-    pub(super) fn count_impression<'f>(
-        &mut self,
-        shown: Exposure,
-        proposition: Option<PropositionId>,
-        feeds: impl Iterator<Item = &'f Feed>,
-    ) {
-        self.expose(shown);
-
-        let history = self.interactions.get_or_insert_default();
-        history.policy_holds.retain(|hold| Some((hold.decision, hold.rank)) != proposition);
-        feeds.for_each(|feed| history.metrics.feed(feed, shown.at()));
-    }
-
     /// Takes an outcome's implied impression out of the history, the metrics and the profile caps.
     fn uncount_implied(&mut self, outcome: &mut OutcomeFact, now: Timestamp) {
         let Some(implied) = outcome.implied.as_mut().map(Arc::make_mut) else { return };

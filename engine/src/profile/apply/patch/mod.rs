@@ -85,7 +85,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
         if patch.opt_outs != SetPatch::default() {
             let interactions = profile.interactions.get_or_insert_default();
-            interactions.lift(&patch.opt_outs);
+            interactions.lift(&patch.opt_outs, &[]);
             patch.opt_outs.add.iter().for_each(|opt_out| interactions.bar(*opt_out));
         }
 

@@ -227,6 +227,40 @@ fn what_one_profile_cannot_hold_is_refused_and_the_source_opens_again_as_it_was(
 }
 
 #[test]
+fn a_merge_keeps_every_reservation_of_a_global_cap_or_is_refused() {
+    let mut state = ShardState::new();
+    grant(&mut state, START, 5_000);
+    for decision in 1..=4_097 {
+        let who = if decision % 2 == 0 { "anonymous" } else { "ann" };
+        run(&mut state, START, taking(who, decision, 1, START, units(START, true, 1).split_off(3)));
+    }
+
+    assert_eq!(merge_within(&mut state, START, 1, "anonymous", "ann"), Err(Refusal::ProfileTooLarge));
+    run(&mut state, START, step("anonymous", MergeId(1), MergeStep::Reopen));
+    assert_eq!(account(&state).reserved(), 4_097);
+}
+
+#[test]
+fn a_parent_has_received_the_opt_outs_exactly_if_the_source_has_left() {
+    for (last, owed) in [(MergeStep::Leave, vec![]), (MergeStep::Reopen, vec![OptOut::All])] {
+        let mut state = ShardState::new();
+        let respond = Respond { opt_out: Some(OptOut::All), ..responding("old", 1, None, 1, CLICK, START) };
+        run(&mut state, START, ShardOp::Respond(Box::new(respond)));
+        for next in [seal("ann"), MergeStep::NoteParent(CustomerId::new("lead")), last] {
+            run(&mut state, START, step("old", MERGE, next));
+        }
+
+        // A further merge must not find the note of an abandoned one.
+        for next in [MergeStep::Unlink, seal("bob"), MergeStep::Leave, MergeStep::Unlink] {
+            run(&mut state, START, step("old", MergeId::default(), next));
+        }
+        let parent = state.share().key.digest(&id("lead").tenant, "lead");
+        let profile = state.profile(&id("old")).unwrap();
+        assert_eq!(profile.interactions.as_ref().unwrap().opt_outs_for(&[parent]), owed);
+    }
+}
+
+#[test]
 fn a_deletion_that_missed_a_finished_merge_is_refused() {
     let mut state = ShardState::new();
     merge_within(&mut state, START, 1, "first", "ann").unwrap();

@@ -1,19 +1,22 @@
-//! Gives a proposition its reservations back when its implied impression moves to another one.
+//! Keeps the reservations and policy holds of propositions in step with their impressions.
 //!
-//! The proposition may still be shown. Without its reservations, a strict cap would let the offer be proposed once too often.
+//! Law "Waiting": until they expire, a proposition has its reservations and policy holds exactly while it has no impression.
+//! An impression that names no proposition can move to another one. The first may then still be shown, and without
+//! its reservations a strict cap or policy would let the offer be proposed once too often.
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::CapKey;
 use crate::profile::apply::draft::Draft;
+use crate::profile::apply::linking::{Joined, Labels};
 use crate::profile::command::{CountEvent, TakeAccount};
 use crate::profile::ledger::attribution::Link;
-use crate::profile::ledger::offer_facts::{PropositionFact, PropositionId};
-use crate::profile::state::{Profile, Reservation};
+use crate::profile::ledger::offer_facts::{Booked, OutcomeFact, PropositionFact, PropositionId};
+use crate::profile::state::{InteractionHistory, PolicyHold, Profile, Reservation};
 use crate::profile::store::access::StateReader;
 
 impl<L: StateReader> Draft<'_, L> {
     /// Hands the reservations of the propositions that get an impression to those that lose theirs, because the
-    /// impression brings its own units. Returns the reservations that are still missing, for [`Draft::reserve_if_free`].
+    /// impression brings its own units. Returns the reservations that are still missing, for [`Draft::finish_join`].
     pub(super) fn swap_reservations(&self, profile: &mut Profile, links: &[Link]) -> Vec<Reservation> {
         let mut missing = Vec::new();
         for wanted in self.vacated_units(profile, links) {
@@ -35,9 +38,17 @@ impl<L: StateReader> Draft<'_, L> {
         missing
     }
 
-    /// Reserves those of the units that are free.
-    pub(super) fn reserve_if_free(&mut self, profile: &mut Profile, missing: Vec<Reservation>) {
-        missing.into_iter().for_each(|unit| _ = self.reserve_unit(profile, unit));
+    /// Returns the units that no impression has taken over, and renews the reservations that are still missing.
+    pub(in crate::profile::apply) fn finish_join(&mut self, profile: &mut Profile, joined: &mut Joined) {
+        self.return_spare(std::mem::take(&mut joined.spare));
+
+        for unit in std::mem::take(&mut joined.missing) {
+            if let TakeAccount::Global { account, amount } = unit.account {
+                let reported = self.reader().account(account).map_or(0, |before| before.returned());
+                self.account(account).into_iter().for_each(|held| held.cancel_return(amount, reported));
+            }
+            self.reserve_unit(profile, unit);
+        }
     }
 
     /// Returns the units that waiting propositions lose under the new `links`.
@@ -46,11 +57,11 @@ impl<L: StateReader> Draft<'_, L> {
         let mut units = Vec::new();
         for link in links {
             let outcome = &facts.outcomes()[link.index];
-            if let Some((booked, from)) = outcome.booked().zip(outcome.proposition())
-                && link.proposition != Some(from)
+            if let Some(from) = outcome.proposition().filter(|from| link.proposition != Some(*from))
                 && let Some(left) =
                     facts.proposition(outcome.shown.offer, from).filter(|left| left.is_pending(self.now()))
                 && !is_shown(profile, links, from)
+                && let Some(booked) = outcome.booked_impression()
             {
                 units.extend(booked.units.iter().filter_map(|unit| self.reservation_for(left, *unit)));
             }
@@ -76,6 +87,33 @@ impl<L: StateReader> Draft<'_, L> {
             count_on: CountEvent::Impression,
             expires_at,
         })
+    }
+}
+
+impl OutcomeFact {
+    /// Returns the booking of the impression that the outcome reports or implies; `None` if it has none that can move.
+    fn booked_impression(&self) -> Option<Booked> {
+        if self.outcome == IMPRESSION { self.own_count()?.booked } else { self.booked().cloned() }
+    }
+}
+
+impl InteractionHistory {
+    /// Returns the policy holds of the propositions that have no impression. They may have expired.
+    pub fn waiting_policy_holds(&self) -> impl Iterator<Item = &PolicyHold> {
+        self.policy_holds.iter().filter(|hold| !hold.is_suspended)
+    }
+
+    /// Suspends and resumes policy holds as an offer's labels change from `before` to `after`.
+    /// Drops those of the proposition that an impression has `named`, because that impression never moves.
+    pub(super) fn update_policy_holds(&mut self, before: &Labels, after: &Labels, named: Option<PropositionId>) {
+        self.policy_holds.retain(|hold| Some((hold.decision, hold.rank)) != named);
+
+        for hold in &mut self.policy_holds {
+            let shown = ((hold.decision, hold.rank), IMPRESSION);
+            if before.contains_key(&shown) || after.contains_key(&shown) {
+                hold.is_suspended = after.contains_key(&shown);
+            }
+        }
     }
 }
 
