@@ -184,6 +184,32 @@ pub(crate) fn decode_text<D: Decoder>(decoder: &mut D) -> Result<Arc<str>, binco
     Ok(text)
 }
 
+/// Implements `Encode` and `Decode` for a wrapper `$name<T>` that takes no bytes, and decodes as its default.
+macro_rules! skipped_encoding {
+    ($name:ident) => {
+        impl<T> bincode::Encode for $name<T> {
+            fn encode<E: bincode::enc::Encoder>(&self, _: &mut E) -> Result<(), bincode::error::EncodeError> {
+                Ok(())
+            }
+        }
+
+        impl<C, T: Default> bincode::Decode<C> for $name<T> {
+            fn decode<D: bincode::de::Decoder>(_: &mut D) -> Result<Self, bincode::error::DecodeError> {
+                Ok(Self::default())
+            }
+        }
+
+        impl<'de, C, T: Default> bincode::BorrowDecode<'de, C> for $name<T> {
+            fn borrow_decode<D: bincode::de::BorrowDecoder<'de>>(
+                _: &mut D,
+            ) -> Result<Self, bincode::error::DecodeError> {
+                Ok(Self::default())
+            }
+        }
+    };
+}
+pub(crate) use skipped_encoding;
+
 thread_local! {
     static LEVELS: Cell<usize> = const { Cell::new(0) };
     /// The short texts that [`decode_text`] has read last, by their hash.

@@ -4,10 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use bincode::de::{BorrowDecoder, Decoder};
-use bincode::enc::Encoder;
-use bincode::error::{DecodeError, EncodeError};
-use bincode::{BorrowDecode, Decode, Encode};
+use bincode::{Decode, Encode};
 
 use super::{Change, Subject, revokes};
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
@@ -18,6 +15,7 @@ use crate::catalog::tables::table::SharedMap;
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::write::audit::differing;
 use crate::codec;
+use crate::codec::skipped_encoding;
 use crate::fields::record::Field;
 use crate::keys::Revision;
 use crate::limits::CHANGE_PIECE_BYTES;
@@ -361,20 +359,4 @@ impl<T> DerefMut for Separate<T> {
     }
 }
 
-impl<T> Encode for Separate<T> {
-    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
-        Ok(())
-    }
-}
-
-impl<C, T: Default> Decode<C> for Separate<T> {
-    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(Self::default())
-    }
-}
-
-impl<'de, C, T: Default> BorrowDecode<'de, C> for Separate<T> {
-    fn borrow_decode<D: BorrowDecoder<'de, Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(Self::default())
-    }
-}
+skipped_encoding!(Separate);

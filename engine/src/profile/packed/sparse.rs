@@ -12,11 +12,12 @@ macro_rules! sparse_encoding {
     ($name:ident { $($field:ident),+ $(,)? }) => {
         impl bincode::Encode for $name {
             fn encode<E: bincode::enc::Encoder>(&self, encoder: &mut E) -> Result<(), bincode::error::EncodeError> {
-                use $crate::profile::packed::sparse::{is_default, mask_of};
+                use $crate::profile::packed::sparse::{is_default, mask_of, take_bit};
 
                 let $name { $($field),+ } = self;
-                mask_of([$(!is_default($field)),+]).encode(encoder)?;
-                $(if !is_default($field) {
+                let mut mask = mask_of([$(!is_default($field)),+]);
+                mask.encode(encoder)?;
+                $(if take_bit(&mut mask) {
                     $field.encode(encoder)?;
                 })+
                 Ok(())
@@ -50,12 +51,17 @@ pub(crate) fn mask_of<const FIELDS: usize>(is_present: [bool; FIELDS]) -> u32 {
     is_present.into_iter().rev().fold(0, |mask, is_present| mask << 1 | u32::from(is_present))
 }
 
+/// Removes the lowest bit of `mask`, and returns true if it was set.
+pub(crate) fn take_bit(mask: &mut u32) -> bool {
+    let is_set = *mask & 1 == 1;
+    *mask >>= 1;
+    is_set
+}
+
 /// Decodes the field that the lowest bit of `mask` stands for, and removes that bit.
 pub(crate) fn decode_field<T: Default + Decode<D::Context>, D: Decoder>(
     mask: &mut u32,
     decoder: &mut D,
 ) -> Result<T, DecodeError> {
-    let is_present = *mask & 1 == 1;
-    *mask >>= 1;
-    if is_present { T::decode(decoder) } else { Ok(T::default()) }
+    if take_bit(mask) { T::decode(decoder) } else { Ok(T::default()) }
 }
