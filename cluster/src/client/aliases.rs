@@ -131,6 +131,9 @@ impl Handle {
             kept.retain(|opt_out| earlier.opt_outs().contains(opt_out));
         }
 
+        kept.extend(&patch.add);
+        let kept = after.view.catalog.with_earlier_scopes(&kept);
+
         for keeper in keepers {
             let step = MergeStep::OptIn { patch: patch.clone(), kept: kept.clone() };
             self.take_step(tenant, &keeper, MergeId::default(), step, deadline).await?;
