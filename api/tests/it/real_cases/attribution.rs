@@ -121,6 +121,22 @@ async fn a_proposition_keeps_its_reservation_when_its_order_names_an_earlier_one
     assert_eq!([&budget["spent"], &budget["reserved"]], [1, 1]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_order_that_a_merge_brings_to_a_proposition_takes_one_unit() {
+    for scope in ["profile", "global"] {
+        let cap = json!({"scope": scope, "limit": 2, "countOn": "conversion", "enforcement": "strict"});
+        let shop = Shop::with_cap(cap).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+
+        assert_eq!(names(&shop.recommend("ann").await), ["A"]);
+        shop.node.clock.advance(Duration::from_secs(1));
+        shop.report("respond", with(unnamed("old", "conversion"), json!({"orderId": "1"}))).await;
+        shop.post("profiles/ann/merge", json!({"from": "old"})).await;
+
+        assert_eq!(shop.get("profiles/ann/export").await["reservations"], json!([]), "{scope}");
+    }
+}
+
 /// The law "Waiting". Three propositions have reserved all that a limit allows, so no mix of outcomes and merges may free a unit.
 #[tokio::test(start_paused = true)]
 async fn a_strict_limit_counts_each_proposition_once_wherever_its_outcomes_move() {

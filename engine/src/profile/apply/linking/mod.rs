@@ -143,6 +143,7 @@ impl<L: StateReader> Draft<'_, L> {
         for (link, outcome) in &mut changed {
             if Some(link.index) != own && link.proposition != outcome.proposition() {
                 self.move_revenue(id, outcome, link.proposition);
+                self.end_awaiting(profile, outcome, link.proposition);
             }
 
             let is_confirmed = own_type == Some(IMPRESSION)

@@ -51,6 +51,20 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
+    /// Frees the units that a proposition has reserved for an `outcome` that joins it late. Without a proposition, the
+    /// outcome has taken units of its own.
+    pub(super) fn end_awaiting(&mut self, profile: &mut Profile, outcome: &OutcomeFact, joined: Option<PropositionId>) {
+        if outcome.proposition().is_some() {
+            return;
+        }
+
+        let event = CountEvent::Outcome(outcome.outcome);
+        let is_awaiting = |held: &Reservation| held.count_on == event && Some((held.decision, held.rank)) == joined;
+        for held in profile.interactions.get_or_insert_default().reservations.take(is_awaiting) {
+            self.give_back(held.account);
+        }
+    }
+
     /// Returns the units that waiting propositions lose under the new `links`.
     fn vacated_units(&self, profile: &Profile, links: &[Link]) -> Vec<Reservation> {
         let facts = profile.offer_facts();
