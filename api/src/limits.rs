@@ -291,5 +291,7 @@ pub const SHARE_UNITS_MIN: u64 = 5;
 pub const SHARE_COUNTS_MAX: usize = 1 << 15;
 /// The number of codes on one page of a pool's codes. Each page reads all profiles, so pages are large.
 pub const CODES_PER_PAGE: usize = 10_000;
+/// Maximum number of orders in one line with `movedOrders` of an export.
+pub const MOVED_ORDERS_PER_LINE: usize = 100;
 /// Number of aliases that an import of history merges at the same time.
 pub const MERGES_AT_ONCE: usize = 64;

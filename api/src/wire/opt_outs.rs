@@ -20,6 +20,9 @@ pub struct ExportedLine {
     /// True if the entity is deleted, or exists only in a draft. Omitted otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) absent: Option<bool>,
+    /// The customer whom the id is or was merged into, if that customer has opted in since. Only the id itself keeps the opt-out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lifted_by: Option<String>,
     /// The tenant that the opt-out was exported from.
     pub(crate) exported_from: String,
     /// The time of the export.
@@ -38,7 +41,8 @@ impl ExportedLine {
         };
         let tenant = TenantId::new(&self.exported_from);
         let customer = CustomerId::new(&self.customer_id);
-        Some(ExportedOptOut { tenant, customer, target, exported_at: parse_time(&self.exported_at)? })
+        let is_lifted = self.lifted_by.is_some();
+        Some(ExportedOptOut { tenant, customer, target, is_lifted, exported_at: parse_time(&self.exported_at)? })
     }
 }
 

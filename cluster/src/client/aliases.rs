@@ -14,7 +14,7 @@ use proffer_engine::profile::command::patch::SetPatch;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{LeftBehind, MergeStep};
 use proffer_engine::profile::state::InteractionHistory;
-use proffer_engine::profile::state::merges::{Arrival, MergeId, Merges};
+use proffer_engine::profile::state::merges::{Arrival, MergeId, Merges, MovedOrder};
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
@@ -106,6 +106,38 @@ impl Handle {
             }
         }
         Err(Error::Unknown)
+    }
+
+    /// Returns the orders that went to other profiles through the links of `id`; none unless it leads to `person`.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn moved_orders(
+        &self,
+        tenant: &TenantId,
+        (id, person): (&CustomerId, &CustomerId),
+        deadline: Instant,
+    ) -> Result<Vec<MovedOrder>, Error> {
+        let lookup = Lookup::MovedOrders { customer: id.clone(), into: person.clone() };
+        let request = ShardRequest::Lookup(tenant.clone(), lookup);
+        let answer = self.inner.leader_client.call_slot(self.local().slot(tenant, id), &request, deadline).await?;
+        if let ShardAnswer::MovedOrders(orders) = answer { Ok(orders) } else { Err(Error::Unknown) }
+    }
+
+    /// Has `id` remember the opt-outs and orders that it has passed to `person` in the tenant that it was exported from.
+    /// `person` gets none of them. Idempotent.
+    ///
+    /// # Errors
+    /// [`Error::Moved`] if there are opt-outs and `id` leads to another customer; and see [`Error`].
+    pub async fn import_left_behind(
+        &self,
+        tenant: &TenantId,
+        (id, person): (&CustomerId, &CustomerId),
+        left: LeftBehind,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let step = MergeStep::Import { person: person.clone(), left };
+        self.take_step(tenant, id, MergeId::default(), step, deadline).await
     }
 
     /// Lifts the opt-outs that an alias and its parents keep, after `patch` was accepted under the alias `id`.

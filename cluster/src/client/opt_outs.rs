@@ -26,6 +26,8 @@ pub struct ExportedOptOut {
     pub customer: CustomerId,
     /// The kind and id of the channel, category or offer; `None` for an opt-out of everything.
     pub target: Option<(EntityKind, String)>,
+    /// True if the customer whom the id was merged into has lifted the opt-out, so that only the id itself keeps it.
+    pub is_lifted: bool,
     /// Cluster time just before the customer's shard was read.
     pub exported_at: Timestamp,
 }
@@ -42,8 +44,8 @@ impl ExportedOptOut {
 
 /// One page of a tenant's opt-outs. It covers at most one shard, so it may be empty.
 pub struct ListedOptOuts {
-    /// Each opt-out, with the id that made it.
-    pub opt_outs: Vec<(CustomerId, OptOut)>,
+    /// Each opt-out, with the id that made it. [`StoredOptOut::given_to`] is set only if that customer has lifted it.
+    pub opt_outs: Vec<StoredOptOut>,
     /// Cluster time just before the shard was read.
     pub exported_at: Timestamp,
     /// The position of the next page; `None` after the last.
@@ -88,32 +90,32 @@ impl Handle {
 
         let exported_at = self.time()?;
         let read = |answer| if let ShardAnswer::OptOuts(page, next) = answer { Some((page, next)) } else { None };
-        let (stored, next) = self.scan_page(Scan::OptOuts { tenant: tenant.clone() }, at, read, deadline).await?;
+        let (mut opt_outs, next) = self.scan_page(Scan::OptOuts { tenant: tenant.clone() }, at, read, deadline).await?;
 
-        // The person's profile lists its aliases too, but its shard may have been read before the merge.
-        let (of_aliases, mut standing): (Vec<_>, Vec<_>) = stored.into_iter().partition(|one| one.may_be_lifted);
-        let aliases = Vec::from_iter(of_aliases.chunk_by(|one, next| one.customer == next.customer));
-        for some in aliases.chunks(ALIASES_READ_AT_ONCE) {
-            let reads = Vec::from_iter(some.iter().map(|of_alias| self.not_lifted(tenant, of_alias, deadline)));
-            standing.extend(try_join_all(reads).await?.into_iter().flatten());
+        let of_ids = opt_outs.chunk_by_mut(|one, next| one.customer == next.customer);
+        let mut of_linked = Vec::from_iter(of_ids.filter(|of_id| of_id.iter().any(|one| one.given_to.is_some())));
+        for some in of_linked.chunks_mut(ALIASES_READ_AT_ONCE) {
+            let reads = Vec::from_iter(some.iter_mut().map(|of_id| self.keep_lifters(tenant, of_id, deadline)));
+            try_join_all(reads).await?;
         }
-
-        let opt_outs = standing.into_iter().map(|one| (one.customer, one.opt_out)).collect();
         Ok(ListedOptOuts { opt_outs, exported_at, next })
     }
 
-    /// Returns those opt-outs of one alias that its person still has.
-    async fn not_lifted(
+    /// Clears the receiver of each of one id's opt-outs that this receiver still has.
+    async fn keep_lifters(
         &self,
         tenant: &TenantId,
-        of_alias: &[StoredOptOut],
+        of_id: &mut [StoredOptOut],
         deadline: Instant,
-    ) -> Result<Vec<StoredOptOut>, Error> {
-        let Some(first) = of_alias.first() else { return Ok(Vec::new()) };
-        let found = self.find_profile(tenant, &first.customer, deadline).await?;
+    ) -> Result<(), Error> {
+        let Some(person) = of_id.iter().find_map(|one| one.given_to.as_ref()) else { return Ok(()) };
+        let found = self.find_profile(tenant, person, deadline).await?;
 
         let successors = found.view.catalog.successors();
-        Ok(of_alias.iter().filter(|one| found.opt_outs().contains(&successors.current(one.opt_out))).cloned().collect())
+        for one in of_id.iter_mut().filter(|one| found.opt_outs().contains(&successors.current(one.opt_out))) {
+            one.given_to = None;
+        }
+        Ok(())
     }
 
     /// Returns the erasures that may have come after an export at `exported_at`.

@@ -25,7 +25,7 @@ use proffer_engine::profile::records::dropped::Drops;
 use proffer_engine::profile::records::report::ReportPage;
 use proffer_engine::profile::records::state::Spools;
 use proffer_engine::profile::slots::{Share, Slot, Slots};
-use proffer_engine::profile::state::merges::{Arriving, LoggedId, MergeId};
+use proffer_engine::profile::state::merges::{Arriving, LoggedId, MergeId, MovedOrder};
 use proffer_engine::profile::store::attributes::{AttributeCounts, ValueCounts};
 use proffer_engine::profile::store::survey::Survey;
 use proffer_engine::profile::store::usage::Usage;
@@ -120,6 +120,7 @@ impl ShardRequest {
                 Lookup::Transfer { customer, .. }
                 | Lookup::Arrival { customer, .. }
                 | Lookup::Parents { customer, .. }
+                | Lookup::MovedOrders { customer, .. }
                 | Lookup::Erasure { customer, .. },
             ) => holds(tenant, customer),
             ShardRequest::Lookup(_, Lookup::Forwarded { slot, .. }) => share.slots.contains(*slot),
@@ -290,6 +291,8 @@ pub(crate) enum Lookup {
     Forwarded { call: Box<Forward>, slot: Slot, trust: Trust },
     /// Lists the aliases through which the id `of` leads to the given profile.
     Parents { customer: CustomerId, of: CustomerId },
+    /// Lists the orders that went to other profiles through the links of an id, if that id leads to `into`.
+    MovedOrders { customer: CustomerId, into: CustomerId },
 }
 
 /// The part of a shard that a scan reads.
@@ -418,6 +421,8 @@ pub(crate) enum ShardAnswer {
     History(Vec<u32>),
     /// The owners that [`Scan::CodeOwners`] has found.
     CodeOwners(Vec<CodeOwner>),
+    /// The orders that an id remembers from its links.
+    MovedOrders(Vec<MovedOrder>),
 }
 
 /// The facts that a reader of the decision log needs from a shard's leader.

@@ -132,6 +132,7 @@ impl EscrowClient {
                     | MergeStep::NoteGiven { .. }
                     | MergeStep::NoteParent(_)
                     | MergeStep::NoteReturn(_)
+                    | MergeStep::Import { .. }
                     | MergeStep::OptIn { .. }
                     | MergeStep::Unlink => Vec::new(),
                 };

@@ -7,6 +7,7 @@ use proffer_engine::budget::message::AccountId;
 use proffer_engine::decide::analysis::audience::Audience;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, OptOut, TenantId};
+use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::apply::visitors::visitor_key_of;
 use proffer_engine::profile::command::{Counted, Position, TakeAccount};
@@ -182,6 +183,13 @@ pub(super) fn look_up(
             let profile = state.profile(&id(customer));
             let parents = profile.as_deref().and_then(Profile::merges).map(|merges| merges.parents_of(of));
             ShardAnswer::Customers(parents.unwrap_or_default(), None)
+        }
+        Lookup::MovedOrders { customer, into } => {
+            let linked = Err(Refusal::Moved { into: into.clone() });
+            let profile =
+                state.profile(&id(customer)).filter(|profile| profile.check_active(state.log_time()) == linked);
+            let orders = profile.as_deref().and_then(Profile::merges).map(|merges| merges.moved_orders().to_vec());
+            ShardAnswer::MovedOrders(orders.unwrap_or_default())
         }
         Lookup::KnownNames(names) => {
             let is_known = |name: &&String| state.symbols(tenant).is_some_and(|symbols| symbols.find(name).is_some());

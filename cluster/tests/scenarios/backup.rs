@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{CustomerId, OptOut};
+use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -207,8 +208,14 @@ async fn export_opt_outs(node: &Handle) -> Vec<ExportedOptOut> {
     let mut next = Some(Listing::WHOLE);
     while let Some(at) = next {
         let page = node.opt_outs(&tenant(), at, soon() + Duration::from_secs(8)).await.unwrap();
-        for (customer, _) in page.opt_outs {
-            lines.push(ExportedOptOut { tenant: tenant(), customer, target: None, exported_at: page.exported_at });
+        for StoredOptOut { customer, given_to, .. } in page.opt_outs {
+            lines.push(ExportedOptOut {
+                tenant: tenant(),
+                customer,
+                target: None,
+                is_lifted: given_to.is_some(),
+                exported_at: page.exported_at,
+            });
         }
         next = page.next;
     }
@@ -225,7 +232,13 @@ async fn a_restore_keeps_the_exported_opt_outs_of_offers_that_its_backup_lacks()
 
     let lines = ["new", "newer"].map(|id| {
         let target = Some((EntityKind::Offer, id.to_owned()));
-        ExportedOptOut { tenant: tenant(), customer: customer(1), target, exported_at: node.time().unwrap() }
+        ExportedOptOut {
+            tenant: tenant(),
+            customer: customer(1),
+            target,
+            is_lifted: false,
+            exported_at: node.time().unwrap(),
+        }
     });
     let disk = Arc::new(MemoryDisk::new());
     let (ports, _) = ports(Arc::clone(&disk) as _, 93);

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::try_join_all;
+use proffer_cluster::types::error::Error;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{CustomerId, OptOut};
 use proffer_engine::limits::{CHANGE_PIECE_BYTES, ID_BYTES_MAX};
+use proffer_engine::profile::command::LeftBehind;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::state::suppression::parse_hashed_id;
 
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::rows;
+use crate::limits::MERGES_AT_ONCE;
 use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
 use crate::wire::opt_outs::parse_time;
@@ -80,8 +84,34 @@ pub(super) async fn write_opt_outs(
         }
     }
 
+    let mut of_lifted = Vec::new();
+    for (line, (customer, patch)) in lines.iter().zip(&mut patches) {
+        let lifted_by = line.members().get("liftedBy").and_then(|person| person.as_text());
+        of_lifted.extend(lifted_by.map(|person| keep_lifted(ctx, (customer, CustomerId::new(person)), patch)));
+    }
+    while !of_lifted.is_empty() {
+        try_join_all(of_lifted.split_off(of_lifted.len().saturating_sub(MERGES_AT_ONCE))).await?;
+    }
+    drop(of_lifted);
+
     let written = ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline).await;
     written.map(|_| skipped).map_err(|error| part_written(error, kind, lines))
+}
+
+/// Gives `id` the opt-outs of `patch` as ones that `person` has lifted, and removes them from the patch.
+/// If the shard refuses that, for example because `id` leads to another customer, they stay in the patch.
+async fn keep_lifted(
+    ctx: &RequestContext,
+    (id, person): (&CustomerId, CustomerId),
+    patch: &mut ProfilePatch,
+) -> Result<(), Error> {
+    let mut left = LeftBehind::default();
+    left.opt_outs.clone_from(&patch.opt_outs.add);
+
+    match ctx.handle().import_left_behind(ctx.tenant(), (id, &person), left, ctx.deadline).await {
+        Err(Error::Moved { .. } | Error::Invalid(_) | Error::QuotaExceeded(_)) => Ok(()),
+        imported => imported.map(|()| patch.opt_outs.add.clear()),
+    }
 }
 
 pub(super) async fn write_rows(

@@ -19,6 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::customers::export::instant_of;
+use crate::handlers::customers::moved_orders::{self, ListedMovedOrders};
 use crate::handlers::customers::profiles::{Rows, Values, rows};
 use crate::limits::{LISTED_BYTES_MAX, PROFILES_READ_AT_ONCE};
 use crate::problem::Problem;
@@ -55,6 +56,9 @@ struct ListedProfile<'a> {
     /// With `history=true`: a line for the customer if it has no history, and one for each id that was merged into it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     empty_histories: Vec<EmptyHistory<'a>>,
+    /// With `history=true`: lines for the orders that the profile's ids remember from their merges.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    moved_orders: &'a [ListedMovedOrders],
 }
 
 /// A line of an import of history that has no record. It removes the records that earlier exports have brought for an id.
@@ -322,7 +326,11 @@ impl Export {
 
 impl<'a> ListedProfile<'a> {
     /// Returns `None` if the profile was deleted after its id was listed.
-    fn of(found: &'a Found, export: Option<&'a Export>, now: Timestamp) -> Option<Self> {
+    fn of(
+        (found, moved_orders): &'a (Found, Vec<ListedMovedOrders>),
+        export: Option<&'a Export>,
+        now: Timestamp,
+    ) -> Option<Self> {
         let profile = found.profile.as_ref().filter(|_| found.exists())?;
         let since = now.plus_ms(-found.view.catalog.quotas().history_ms());
 
@@ -354,6 +362,7 @@ impl<'a> ListedProfile<'a> {
             rows: rows(&found.view.catalog, profile),
             history: records,
             empty_histories,
+            moved_orders,
         })
     }
 }
@@ -405,6 +414,8 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
                 profile.exposures = Default::default();
                 profile.interactions = None;
             }
+            let moved_orders = moved_orders::lines_of(&ctx, &one).await?;
+            let one = (one, moved_orders);
             let listed = ListedProfile::of(&one, export.as_ref(), ctx.now());
             bytes += serde_json::to_vec(&listed).map_or(0, |json| json.len());
             found.push(one);

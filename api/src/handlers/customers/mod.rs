@@ -4,6 +4,7 @@ pub(crate) mod attributes;
 mod audience;
 mod export;
 pub(super) mod listing;
+mod moved_orders;
 pub(super) mod preferences;
 pub(crate) mod profiles;
 mod tokens;

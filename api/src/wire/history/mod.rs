@@ -67,8 +67,22 @@ record! {
         pub had_history: bool => "hadHistory" = false,
         /// Set by an export of profiles, with `empty`: the id is an alias of this customer. The import merges the two.
         pub merged_into: Option<Customer> => "mergedInto" = None,
+        /// Set by an export of profiles, in place of a record: orders that were reported under the id, and that another customer has.
+        pub moved_orders: Vec<MovedOrderLine> => "movedOrders" = Vec::new(),
+        /// Set by an export of profiles, with `movedOrders`: the customer who has those orders, if the export knows it.
+        pub moved_to: Option<Customer> => "movedTo" = None,
         /// True to remove the record that this line has imported before.
         pub deleted: bool => "deleted" = false,
+    }
+}
+
+record! {
+    /// An order that a merged id remembers, so that it does not count under that id again.
+    pub struct MovedOrderLine {
+        /// A hash of the `orderId`, as 16 hex digits.
+        pub hash: Name => "hash",
+        /// The time at which the id forgets the order.
+        pub expires_at: Name => "expiresAt",
     }
 }
 

@@ -279,6 +279,12 @@ impl Driver {
         let mut lines = reading::all_items(&self.node, "opt-outs?").await;
         lines.retain(|line| ids.iter().any(|id| line["customerId"] == *id));
 
+        // Without its merge, an alias would have the opt-outs that its person has lifted.
+        if self.refusals.is_some() {
+            let customers = Vec::from_iter(ledger.customers().into_iter().map(|id| Value::from(run.customer_id(id))));
+            lines.retain(|line| line["liftedBy"].is_null() || customers.contains(&line["customerId"]));
+        }
+
         // An export has only the hash of an erased id, so the tenant brings its own suppression list.
         for id in ledger.ids().into_iter().filter(|id| ledger.was_erased(id)).map(|id| run.customer_id(id)) {
             if self.node.call("GET", &format!("/api/v1/profiles/{id}"), "").await.status == 404 {
@@ -316,6 +322,11 @@ impl Driver {
                 line["customerId"] = profile["customerId"].clone();
                 line["occurrence"] = json!(lines.len() + 1);
                 lines.push(line);
+            }
+
+            // A profile may exceed a small quota by its refunds, and then takes no alias.
+            if self.refusals.is_none() {
+                lines.extend(["emptyHistories", "movedOrders"].iter().flat_map(|name| items(&profile[name])).cloned());
             }
         }
         lines

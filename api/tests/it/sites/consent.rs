@@ -82,7 +82,8 @@ async fn an_export_has_every_kind_of_opt_out_and_imports_as_it_is() {
         shop.node.ok("DELETE", &format!("/api/v1/profiles/{customer}/opt-outs"), "").await;
     }
     shop.post(SET_CONSENT, choice("42", general("in"))).await;
-    assert_eq!(summary(&shop.exported().await), BTreeSet::new());
+    let left = shop.exported().await;
+    assert_eq!((Vec::from_iter(summary(&left)), &left[0]["liftedBy"]), (vec!["old offer".to_owned()], &json!("new")));
     shop.import_opt_outs(&lines).await;
     assert_eq!(Vec::from_iter(summary(&shop.exported().await)), expected);
     assert_eq!(shop.alloy(&[], json!({})).await, "");

@@ -101,14 +101,14 @@ impl Replay<'_> {
             return;
         };
         for opt_out in opt_outs {
-            self.add_opt_out(id.clone(), *opt_out, at);
+            self.add_opt_out(id.clone(), *opt_out, at, MOVES_MAX);
         }
     }
 
-    /// Adds an opt-out to an id, and to each profile that the id leads to.
-    fn add_opt_out(&mut self, mut id: ProfileId, opt_out: OptOut, at: Timestamp) {
+    /// Adds an opt-out to an id, and to each profile that the id leads to within `moves_max` links.
+    fn add_opt_out(&mut self, mut id: ProfileId, opt_out: OptOut, at: Timestamp, moves_max: u8) {
         let Some(tenant) = self.catalog.tenant(&id.tenant) else { return };
-        for moves in 0..=MOVES_MAX {
+        for moves in 0..=moves_max {
             let slot = self.key.slot(&id.tenant, &id.customer.0);
             let state = self.shard(slot);
             // The target of an unfinished merge may have been erased.
@@ -136,13 +136,15 @@ impl Replay<'_> {
                 continue;
             };
 
-            let ExportedOptOut { tenant, customer, exported_at, .. } = line;
+            let ExportedOptOut { tenant, customer, exported_at, is_lifted, .. } = line;
             let erased_since = last.after(exported_at, &tenant, &customer).map(|_| key.digest(&tenant, &customer.0));
             if let Some(digest) = parse_hashed_id(&customer.0).or(erased_since) {
                 self.suppress(&tenant, digest, &[opt_out], &[], exported_at);
                 self.counts.opt_outs_of_erased += 1;
             } else {
-                self.add_opt_out(ProfileId { tenant, customer }, opt_out, exported_at);
+                // A lifted opt-out stays with its own id.
+                let moves_max = if is_lifted { 0 } else { MOVES_MAX };
+                self.add_opt_out(ProfileId { tenant, customer }, opt_out, exported_at, moves_max);
                 self.counts.opt_outs += 1;
             }
         }

@@ -23,8 +23,8 @@ pub struct StoredOptOut {
     pub customer: CustomerId,
     /// The scope of the opt-out.
     pub opt_out: OptOut,
-    /// True if an alias has the opt-out from before its merge, so that its person may have lifted it since.
-    pub may_be_lifted: bool,
+    /// The customer of the id's last link, if that customer has received the opt-out and so may have lifted it since.
+    pub given_to: Option<CustomerId>,
 }
 
 impl Profile {
@@ -46,18 +46,34 @@ impl ShardState {
     /// Returns a tenant's opt-outs in one slot. Every table that holds opt-outs must be listed here.
     fn opt_outs_in(&self, tenant: &TenantId, slot: Slot) -> impl Iterator<Item = StoredOptOut> {
         self.entries_in(tenant, slot).flat_map(|entry| {
+            let customer = CustomerId::new(&*entry.customer);
+            let mut stored = Vec::new();
+            for &opt_out in entry.profile.own_opt_outs() {
+                let given_to = self.last_receiver(tenant, (&customer, &entry.profile), opt_out);
+                stored.push(StoredOptOut { customer: customer.clone(), opt_out, given_to });
+            }
+
             // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
-            let ids = std::iter::once(&*entry.customer).chain(entry.profile.aliases().map(|id| &*id.0));
-            let has_left = matches!(entry.profile.away(), Some(Away { leaving: Leaving::Gone(..), .. }));
-            let of_ids = ids.flat_map(|id| {
-                entry.profile.own_opt_outs().iter().map(move |&opt_out| {
-                    let customer = CustomerId::new(id);
-                    let may_be_lifted = has_left && !customer.is_visitor();
-                    StoredOptOut { customer, opt_out, may_be_lifted }
-                })
-            });
-            Vec::from_iter(of_ids)
+            for alias in entry.profile.aliases() {
+                let of_alias = |&opt_out| StoredOptOut { customer: alias.clone(), opt_out, given_to: None };
+                stored.extend(entry.profile.own_opt_outs().iter().map(of_alias));
+            }
+            stored
         })
+    }
+
+    /// Returns the customer of an id's last link, if that customer has received `opt_out` from the id.
+    fn last_receiver(
+        &self,
+        tenant: &TenantId,
+        (id, profile): (&CustomerId, &Profile),
+        opt_out: OptOut,
+    ) -> Option<CustomerId> {
+        let merges = profile.merges()?;
+        let away = merges.away()?;
+        let is_alias = matches!(away.leaving, Leaving::Gone(..)) && !id.is_visitor();
+        let has_given = merges.receivers_of(opt_out).contains(&self.share.key.digest(tenant, &away.into.0));
+        (is_alias || has_given).then(|| away.into.clone())
     }
 
     /// Returns about `enough` opt-outs of a tenant, and the first slot that was not read.

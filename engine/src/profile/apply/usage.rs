@@ -119,6 +119,9 @@ impl ShardOp {
                 MergeStep::Remember { left, .. } => {
                     left.opt_outs.is_empty().then_some((&merge.tenant, Priority::OptOut))
                 }
+                MergeStep::Import { left, .. } => {
+                    Some((&merge.tenant, or_opt_out(Priority::Data, !left.opt_outs.is_empty())))
+                }
                 MergeStep::Expect { .. } | MergeStep::Seal { .. } => Some((&merge.tenant, Priority::Data)),
                 MergeStep::Receive(_) => Some((&merge.tenant, Priority::Transfer)),
                 MergeStep::Leave

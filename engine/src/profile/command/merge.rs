@@ -111,6 +111,13 @@ pub enum MergeStep {
         /// The opt-outs that stay, because the person has them now. So a late retry undoes no later opt-out.
         kept: Vec<OptOut>,
     },
+    /// At any id: add what the id remembered in the tenant that it was exported from. What it knows already stays as it is.
+    Import {
+        /// The customer who has the orders and has received the opt-outs.
+        person: CustomerId,
+        /// The opt-outs and orders.
+        left: LeftBehind,
+    },
 }
 
 /// The parts of a call under a merged id that must still hold for that id after its link has ended.
@@ -129,6 +136,11 @@ impl LeftBehind {
     /// Adds an order that expires at `until`.
     pub fn add_order(&mut self, order_id: &str, until: Timestamp) {
         self.orders.push((Order::hash_of(order_id, None), until));
+    }
+
+    /// Returns these orders, each as the hash of its `orderId` and its expiry.
+    pub fn of_orders(orders: Vec<(u64, Timestamp)>) -> Self {
+        LeftBehind { orders, opt_outs: Vec::new() }
     }
 
     /// Returns what a merged profile brings to the customer whose id has the keyed hash `person`.

@@ -72,7 +72,8 @@ impl Merges {
         !self.given_opt_outs().is_empty()
     }
 
-    fn receivers_of(&self, opt_out: OptOut) -> Vec<u64> {
+    /// Returns the keyed hashes of the customers who have received the opt-out from the id.
+    pub(crate) fn receivers_of(&self, opt_out: OptOut) -> Vec<u64> {
         self.given_opt_outs().iter().filter(|given| given.opt_out == opt_out).map(|given| given.person).collect()
     }
 

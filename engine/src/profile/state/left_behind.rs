@@ -117,6 +117,44 @@ impl<L: StateReader> Draft<'_, L> {
         }
         Ok(())
     }
+
+    /// Adds the opt-outs and orders that the id has passed to `person` in another tenant, unless it has them.
+    ///
+    /// # Errors
+    /// There are opt-outs and the id leads to another customer, or the id would have too many orders or opt-outs.
+    pub(crate) fn import_left_behind(
+        &self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        person: &CustomerId,
+        left: &LeftBehind,
+    ) -> Result<(), Refusal> {
+        let state = profile.check_active(self.now());
+        let is_of_last_link = state == Err(Refusal::Moved { into: person.clone() });
+        match state {
+            Err(Refusal::Moved { .. }) if is_of_last_link || left.opt_outs.is_empty() => {}
+            state => state?,
+        }
+
+        // An opt-out that the id has may be newer than the export, and then the person has not received it.
+        let own = profile.own_opt_outs();
+        let opt_outs = Vec::from_iter(left.opt_outs.iter().copied().filter(|opt_out| !own.contains(opt_out)));
+        if own.len() + opt_outs.len() > INTERACTIONS_PER_PROFILE {
+            return Err(Refusal::ProfileTooLarge);
+        }
+
+        let person = self.digest_of_person(&id.tenant, person);
+        let history = profile.interactions.get_or_insert_default();
+        opt_outs.iter().for_each(|opt_out| history.bar(*opt_out));
+        history.merges.note_given(&opt_outs, person);
+
+        if !history.merges.has_room_for_orders(left.orders.iter().map(|(hash, _)| *hash), ERASED_ORDERS_PER_PROFILE) {
+            return Err(OrderError::TooManyMoved.into());
+        }
+        let orders = left.orders.iter().map(|&(hash, until)| MovedOrder { hash, until, person, is_of_last_link });
+        history.merges.add_moved_orders(orders);
+        Ok(())
+    }
 }
 
 impl Away {

@@ -54,11 +54,11 @@ pub(crate) struct Known {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct MovedOrder {
     /// The hash of the `orderId`, which also stands for the order's redemptions.
-    pub(crate) hash: u64,
+    pub hash: u64,
     /// The time at which the order's facts expire.
-    pub(crate) until: Timestamp,
+    pub until: Timestamp,
     /// The keyed hash of a customer who has the order, or who remembers it as a moved order too.
-    pub(crate) person: u64,
+    pub person: u64,
     /// True if the order went through the id's last link. Only that link learns of the person's further merges.
     pub(crate) is_of_last_link: bool,
 }
@@ -362,7 +362,8 @@ impl Merges {
         self.0.as_ref().map_or(&[], |known| &known.erased_orders)
     }
 
-    pub(crate) fn moved_orders(&self) -> &[MovedOrder] {
+    /// Returns the orders that went to other profiles through the id's links, sorted by hash.
+    pub fn moved_orders(&self) -> &[MovedOrder] {
         self.0.as_ref().map_or(&[], |known| &known.moved_orders)
     }
 

@@ -514,7 +514,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let merge = |step| ShardOp::Merge(Box::new(merge(step)));
     let expect = MergeStep::Expect { from: bob.clone(), through: None };
     let seal = MergeStep::Seal { into: bob };
-    let steps: [(MergeStep, &[u8]); 15] = [
+    let steps: [(MergeStep, &[u8]); 16] = [
         (expect.clone(), b"\0\x03bob\0"),
         (seal.clone(), b"\x01\x03bob"),
         (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
@@ -530,6 +530,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         (MergeStep::NoteReturn(Some(CustomerId::new("cy"))), b"\x0d\x01\x02cy"),
         (MergeStep::NoteParent(CustomerId::new("cy")), b"\x0e\x02cy"),
         (MergeStep::OptIn { patch: Default::default(), kept: Vec::new() }, b"\x0f\0\0\0\0"),
+        (MergeStep::Import { person: CustomerId::new("cy"), left: Default::default() }, b"\x10\x02cy\0\0"),
     ];
     for (step, bytes) in steps {
         let bytes = [b"\x0d\x04acme\x03ann\x07", bytes].concat();

@@ -51,6 +51,8 @@ struct Profile {
     history: Vec<Opaque>,
     #[serde(default)]
     empty_histories: Vec<Opaque>,
+    #[serde(default)]
+    moved_orders: Vec<Opaque>,
 }
 
 /// The fields of a record of the decision log that an export reads.
@@ -214,9 +216,17 @@ impl Export<'_> {
     }
 
     fn write_profile(&mut self, profile: Profile) -> anyhow::Result<()> {
-        let Profile { customer_id, visitor, attributes: Opaque(attributes), segments, rows, history, empty_histories } =
-            profile;
-        empty_histories.iter().try_for_each(|Opaque(line)| self.folder.write(HISTORY, line))?;
+        let Profile {
+            customer_id,
+            visitor,
+            attributes: Opaque(attributes),
+            segments,
+            rows,
+            history,
+            empty_histories,
+            moved_orders,
+        } = profile;
+        empty_histories.iter().chain(&moved_orders).try_for_each(|Opaque(line)| self.folder.write(HISTORY, line))?;
 
         // With its number, a line counts once even if a page of profiles was read twice.
         let mut seen = BTreeMap::<String, u32>::new();

@@ -319,6 +319,7 @@ impl Merges {
             | MergeStep::NoteGiven { .. }
             | MergeStep::NoteParent(_)
             | MergeStep::NoteReturn(_)
+            | MergeStep::Import { .. }
             | MergeStep::OptIn { .. }
             | MergeStep::Unlink => {}
         }

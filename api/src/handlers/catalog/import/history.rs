@@ -27,6 +27,7 @@ use proffer_engine::value::{Members, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::context::request::RequestContext;
+use crate::handlers::catalog::import::moved_orders::MovedOrders;
 use crate::handlers::catalog::writing::part_written;
 use crate::handlers::customers::listing::exporter_id;
 use crate::handlers::decisions::orders::Reported;
@@ -48,9 +49,10 @@ pub(super) struct Planned {
     pub(super) skipped: usize,
     /// Warnings about the types of those events.
     pub(super) warnings: BTreeSet<String>,
-    /// The number of lines with `empty`. They have no record, but are no repeats.
+    /// The number of lines with `empty` or `movedOrders`. They have no record, but are no repeats.
     empty_lines: usize,
     aliases: Vec<Alias>,
+    moved_orders: Vec<MovedOrders>,
 }
 
 /// An id that the exporter has merged into a customer.
@@ -118,6 +120,12 @@ pub(super) async fn write(
     for aliases in planned.aliases.chunks(MERGES_AT_ONCE) {
         let merged = join_all(aliases.iter().map(|alias| alias.merge(ctx))).await;
         failure = failure.or(merged.into_iter().find_map(Result::err));
+    }
+
+    // These come after the merges, so that the orders of an alias follow its person.
+    for some in planned.moved_orders.chunks(MERGES_AT_ONCE) {
+        let imported = join_all(some.iter().map(|orders| orders.import(ctx))).await;
+        failure = failure.or(imported.into_iter().find_map(Result::err).map(Problem::from));
     }
     failure.map_or(Ok(records + planned.empty_lines), Err)
 }
@@ -241,6 +249,7 @@ impl<'a> Planner<'a> {
                 warnings: BTreeSet::new(),
                 empty_lines: 0,
                 aliases: Vec::new(),
+                moved_orders: Vec::new(),
             },
         }
     }
@@ -260,6 +269,12 @@ impl<'a> Planner<'a> {
     fn plan(&mut self, number: usize, line: PastLine, faults: &mut Faults) -> Option<()> {
         let catalog = self.catalog;
         let at = self.time(&line, faults);
+        if !line.moved_orders.is_empty() {
+            self.planned.moved_orders.push(MovedOrders::read(line, at?.0, &self.exporter, faults)?);
+            self.planned.empty_lines += 1;
+            return Some(());
+        }
+
         let kind = self.kind(&line, faults);
         let creative =
             line.creative_id.as_ref().and_then(|id| find(catalog.creatives(), "creativeId", "creative", id, faults));
@@ -332,6 +347,7 @@ impl<'a> Planner<'a> {
 
         let of_exports = [
             ("mergedInto", line.merged_into.is_some() && !line.empty),
+            ("movedTo", line.moved_to.is_some()),
             ("exemptCaps", !line.exempt_caps.is_empty() && position.is_none()),
             ("exemptMetrics", !line.exempt_metrics.is_empty() && position.is_none()),
         ];

@@ -21,6 +21,7 @@ mod faults;
 mod flows;
 mod history;
 mod matching;
+mod moved_orders;
 mod patch;
 mod plan;
 mod profile_lines;

@@ -508,7 +508,7 @@ fn random_bytes(seed: u32) -> Vec<u8> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_alias_exports_only_the_opt_outs_that_its_person_still_has() {
+async fn an_export_marks_the_opt_outs_of_merged_ids_that_their_person_has_lifted() {
     let shop = Shop::open().await;
     let of_offer = json!({"scope": "offer", "id": "a"});
     for id in ["lead", "visitor:web:tablet"] {
@@ -519,12 +519,12 @@ async fn an_alias_exports_only_the_opt_outs_that_its_person_still_has() {
     shop.call("PATCH", "profiles/ann/preferences", json!({"optIn": [{"scope": "all"}]})).await;
 
     let lines = all_items(&shop.node, "opt-outs?").await;
-    let ids = |scope: &str| {
-        let of_scope = lines.iter().filter(|line| line["scope"] == scope);
+    let ids = |scope: &str, lifted_by: Value| {
+        let of_scope = lines.iter().filter(|line| line["scope"] == scope && line["liftedBy"] == lifted_by);
         BTreeSet::from_iter(of_scope.map(|line| line["customerId"].as_str().unwrap()))
     };
 
-    // A device keeps its own opt-outs for its next user.
-    assert_eq!(ids("all"), ["visitor:web:tablet"].into());
-    assert_eq!(ids("offer"), ["ann", "lead", "visitor:web:tablet"].into());
+    assert_eq!(ids("all", Value::Null), [].into());
+    assert_eq!(ids("all", json!("ann")), ["lead", "visitor:web:tablet"].into());
+    assert_eq!(ids("offer", Value::Null), ["ann", "lead", "visitor:web:tablet"].into());
 }

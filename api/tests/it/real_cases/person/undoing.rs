@@ -6,6 +6,8 @@ use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 
 use super::{is_refused_as_moved, merge, opt_out, order, status, try_order};
+use crate::ledger::all_items;
+use crate::real_cases::refunds::with;
 use crate::real_cases::retries::{keyed, try_keyed};
 use crate::real_cases::{Shop, names};
 
@@ -333,5 +335,65 @@ async fn a_call_that_races_with_the_end_of_an_alias_reaches_the_right_person() {
         let shop = after_wrong_merge("lead", true).await;
         during_repair(&shop, writes, async { _ = order(&shop, "lead", "1", 100).await }).await;
         assert!(!counts_order(&shop, "ann").await, "the order after {writes} writes counts twice");
+    }
+}
+
+/// Exports the history and the opt-outs, and imports them into a new cluster in this order of files.
+async fn move_tenant(shop: &Shop, files: [&str; 2]) -> Shop {
+    let mut history = Vec::new();
+    for profile in all_items(&shop.node, "profiles?history=true&").await {
+        let lines = |name: &str| profile[name].as_array().cloned().unwrap_or_default();
+        let own = lines("history").into_iter().map(|line| with(line, json!({"customerId": profile["customerId"]})));
+        history.extend(own.chain(lines("emptyHistories")).chain(lines("movedOrders")));
+    }
+    let lines = json!({"history": history, "opt-outs": all_items(&shop.node, "opt-outs?").await});
+
+    // The exporter's number and secret would be those of the first tenant of any other test cluster.
+    let text = lines.to_string().replace("\"exportedBy\":\"", "\"exportedBy\":\"other ");
+    let lines: Value = serde_json::from_str(&text).unwrap();
+
+    let moved = Shop::open().await;
+    for file in files.repeat(2) {
+        moved.import(json!({file: lines[file]})).await;
+    }
+    moved
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merged_id_keeps_the_opt_out_that_its_person_has_lifted_after_a_move() {
+    for files in [["history", "opt-outs"], ["opt-outs", "history"]] {
+        let shop = Shop::open().await;
+        for id in ["lead", DEVICE] {
+            opt_out(&shop, id).await;
+            link(&shop, id, "ann").await;
+        }
+        delete(&shop, "ann/opt-outs").await;
+
+        let shop = move_tenant(&shop, files).await;
+        assert!(is_out(&shop, DEVICE).await);
+        link(&shop, DEVICE, "ann").await;
+        assert!(!is_out(&shop, "lead").await, "{files:?}");
+
+        delete(&shop, "lead/alias").await;
+        assert_eq!([is_out(&shop, "lead").await, is_out(&shop, "ann").await], [true, false], "{files:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_does_not_count_again_under_its_id_after_a_move() {
+    for (id, ends_before) in [("lead", true), ("lead", false), (DEVICE, true), (DEVICE, false)] {
+        let shop = Shop::open().await;
+        order(&shop, id, "1", 100).await;
+        link(&shop, id, "ann").await;
+        if ends_before {
+            delete(&shop, &format!("{id}/alias")).await;
+        }
+
+        let shop = move_tenant(&shop, ["history", "opt-outs"]).await;
+        delete(&shop, &format!("{id}/alias")).await;
+        try_order(&shop, id, "1", 100).await;
+
+        let own = all_items(&shop.node, &format!("profiles?history=true&customerId={id}&")).await;
+        assert!(own.iter().all(|profile| profile["history"].is_null()), "{id}, {ends_before}: {own:?}");
     }
 }

@@ -207,6 +207,7 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::Transfer { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::Parents { customer: customer("c"), of: customer("d") }),
+        lookup(Lookup::MovedOrders { customer: customer("c"), into: customer("d") }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
         lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token(SiteRowKey(2)) }),
@@ -370,6 +371,7 @@ fn name_of(answer: &Result<PeerAnswer, Error>) -> &'static str {
                 ShardAnswer::Code(_) => "code",
                 ShardAnswer::Short(_) => "short",
                 ShardAnswer::CodeOwners(_) => "code owners",
+                ShardAnswer::MovedOrders(_) => "moved orders",
             },
         },
         Err(error) => match error {
@@ -485,9 +487,10 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
             None,
         )),
         of_shard(ShardAnswer::OptOuts(
-            vec![StoredOptOut { customer: CustomerId::new("c"), opt_out: OptOut::All, may_be_lifted: true }],
+            vec![StoredOptOut { customer: CustomerId::new("c"), opt_out: OptOut::All, given_to: None }],
             Some(Slot(7)),
         )),
+        of_shard(ShardAnswer::MovedOrders(Vec::new())),
         of_shard(ShardAnswer::Transfer(Box::default())),
         of_shard(ShardAnswer::Arriving(Some(Arriving::Received))),
         Err(Error::Partial {
