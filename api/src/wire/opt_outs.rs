@@ -20,9 +20,9 @@ pub struct ExportedLine {
     /// True if the entity is deleted, or exists only in a draft. Omitted otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) absent: Option<bool>,
-    /// The customer whom the id is or was merged into, if that customer has opted in since. Only the id itself keeps the opt-out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) lifted_by: Option<String>,
+    /// The customers who have received the opt-out from this merged id, and so do not get it from a further merge.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) given_to: Vec<String>,
     /// The tenant that the opt-out was exported from.
     pub(crate) exported_from: String,
     /// The time of the export.
@@ -41,8 +41,8 @@ impl ExportedLine {
         };
         let tenant = TenantId::new(&self.exported_from);
         let customer = CustomerId::new(&self.customer_id);
-        let is_lifted = self.lifted_by.is_some();
-        Some(ExportedOptOut { tenant, customer, target, is_lifted, exported_at: parse_time(&self.exported_at)? })
+        let given_to = self.given_to.iter().map(CustomerId::new).collect();
+        Some(ExportedOptOut { tenant, customer, target, given_to, exported_at: parse_time(&self.exported_at)? })
     }
 }
 

@@ -95,8 +95,8 @@ record! {
         pub absent: bool => "absent" = false,
         /// If false, the line is skipped. An import never removes an opt-out.
         pub opted_out: bool => "optedOut" = true,
-        /// Set by an export: the customer who has lifted this opt-out of a merged id. A merge does not give it to that customer again.
-        pub lifted_by: Option<Customer> => "liftedBy" = None,
+        /// Set by an export: the customers who have received the opt-out from this merged id. They do not get it again.
+        pub given_to: Vec<Customer> => "givenTo" = Vec::new(),
         /// The tenant that the line was exported from. Only a backup restore uses this field.
         pub exported_from: Option<Name> => "exportedFrom" = None,
         /// The time at which the line was exported. The line is ignored if the customer was erased after that time.

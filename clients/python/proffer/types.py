@@ -1285,6 +1285,7 @@ class ExportedLine(TypedDict):
     customerId: str
     exportedAt: str
     exportedFrom: str
+    givenTo: NotRequired[list[str]]
     id: str | None
     scope: str
 
@@ -1769,6 +1770,19 @@ class ListedCode(TypedDict):
     code: str
     customerId: str | None
     state: str
+
+
+class ListedMovedOrder(TypedDict):
+    expiresAt: str
+    hash: str
+
+
+class ListedMovedOrders(TypedDict):
+    customerId: str
+    exportedBy: str
+    movedOrders: list[ListedMovedOrder]
+    movedTo: NotRequired[str | None]
+    timestamp: str
 
 
 class ListedSummary(TypedDict):
@@ -5900,6 +5914,7 @@ class ListedProfile(TypedDict):
     customerId: str
     emptyHistories: NotRequired[list[EmptyHistory]]
     history: NotRequired[list[ListedRecord]]
+    movedOrders: NotRequired[list[ListedMovedOrders]]
     rows: dict[str, dict[str, Any]]
     segments: list[str]
     visitor: bool

@@ -4597,6 +4597,7 @@ export interface components {
             customerId: string;
             exportedAt: string;
             exportedFrom: string;
+            givenTo?: string[];
             id: string | null;
             scope: string;
         };
@@ -5280,11 +5281,23 @@ export interface components {
             customerId: string | null;
             state: string;
         };
+        ListedMovedOrder: {
+            expiresAt: string;
+            hash: string;
+        };
+        ListedMovedOrders: {
+            customerId: string;
+            exportedBy: string;
+            movedOrders: components["schemas"]["ListedMovedOrder"][];
+            movedTo?: string | null;
+            timestamp: string;
+        };
         ListedProfile: {
             attributes: Record<string, unknown>;
             customerId: string;
             emptyHistories?: components["schemas"]["EmptyHistory"][];
             history?: components["schemas"]["ListedRecord"][];
+            movedOrders?: components["schemas"]["ListedMovedOrders"][];
             rows: {
                 [key: string]: Record<string, unknown>;
             };

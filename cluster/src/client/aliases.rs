@@ -124,19 +124,19 @@ impl Handle {
         if let ShardAnswer::MovedOrders(orders) = answer { Ok(orders) } else { Err(Error::Unknown) }
     }
 
-    /// Has `id` remember the opt-outs and orders that it has passed to `person` in the tenant that it was exported from.
-    /// `person` gets none of them. Idempotent.
+    /// Has `id` remember the opt-outs and orders that it has passed to `receivers` in the tenant that it was exported from.
+    /// They get none of them. Idempotent.
     ///
     /// # Errors
     /// [`Error::Moved`] if there are opt-outs and `id` leads to another customer; and see [`Error`].
     pub async fn import_left_behind(
         &self,
         tenant: &TenantId,
-        (id, person): (&CustomerId, &CustomerId),
+        (id, receivers): (&CustomerId, Vec<CustomerId>),
         left: LeftBehind,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let step = MergeStep::Import { person: person.clone(), left };
+        let step = MergeStep::Import { receivers, left };
         self.take_step(tenant, id, MergeId::default(), step, deadline).await
     }
 

@@ -1,18 +1,18 @@
 //! Exports opt-outs, and keeps an export from bringing erased customers back (docs/adr/0058).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::{CustomerId, OptOut, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
-use proffer_engine::profile::slots::SlotKey;
+use proffer_engine::profile::slots::{Slot, SlotKey};
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
-use crate::inbox::shard_request::{Scan, ShardAnswer};
+use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
 use crate::requests::Listing;
 use crate::types::error::Error;
 use crate::types::limits::{ALIASES_READ_AT_ONCE, ERASURE_SLACK_MS};
@@ -26,8 +26,8 @@ pub struct ExportedOptOut {
     pub customer: CustomerId,
     /// The kind and id of the channel, category or offer; `None` for an opt-out of everything.
     pub target: Option<(EntityKind, String)>,
-    /// True if the customer whom the id was merged into has lifted the opt-out, so that only the id itself keeps it.
-    pub is_lifted: bool,
+    /// The customers who have received the opt-out from the id. Each has a line too, unless they have lifted it.
+    pub given_to: Vec<CustomerId>,
     /// Cluster time just before the customer's shard was read.
     pub exported_at: Timestamp,
 }
@@ -44,12 +44,20 @@ impl ExportedOptOut {
 
 /// One page of a tenant's opt-outs. It covers at most one shard, so it may be empty.
 pub struct ListedOptOuts {
-    /// Each opt-out, with the id that made it. [`StoredOptOut::given_to`] is set only if that customer has lifted it.
-    pub opt_outs: Vec<StoredOptOut>,
+    /// Each opt-out, with the id that made it, and the customers who have received it from that id.
+    pub opt_outs: Vec<(CustomerId, OptOut, Vec<CustomerId>)>,
     /// Cluster time just before the shard was read.
     pub exported_at: Timestamp,
     /// The position of the next page; `None` after the last.
     pub next: Option<Listing>,
+}
+
+/// A customer who has received an opt-out from a merged id.
+struct Receiver {
+    id: CustomerId,
+    /// The customer that `id` leads to now.
+    person: CustomerId,
+    opt_outs: Vec<OptOut>,
 }
 
 /// The time of each erased customer's last erasure.
@@ -90,32 +98,40 @@ impl Handle {
 
         let exported_at = self.time()?;
         let read = |answer| if let ShardAnswer::OptOuts(page, next) = answer { Some((page, next)) } else { None };
-        let (mut opt_outs, next) = self.scan_page(Scan::OptOuts { tenant: tenant.clone() }, at, read, deadline).await?;
+        let (stored, next) = self.scan_page(Scan::OptOuts { tenant: tenant.clone() }, at, read, deadline).await?;
 
-        let of_ids = opt_outs.chunk_by_mut(|one, next| one.customer == next.customer);
-        let mut of_linked = Vec::from_iter(of_ids.filter(|of_id| of_id.iter().any(|one| one.given_to.is_some())));
-        for some in of_linked.chunks_mut(ALIASES_READ_AT_ONCE) {
-            let reads = Vec::from_iter(some.iter_mut().map(|of_id| self.keep_lifters(tenant, of_id, deadline)));
-            try_join_all(reads).await?;
+        let digests = BTreeSet::from_iter(stored.iter().flat_map(|one| &one.receivers).copied());
+        let mut receivers = BTreeMap::new();
+        for some in Vec::from_iter(digests).chunks(ALIASES_READ_AT_ONCE) {
+            let reads = Vec::from_iter(some.iter().map(|digest| self.receiver(tenant, *digest, deadline)));
+            receivers.extend(some.iter().copied().zip(try_join_all(reads).await?));
         }
+
+        // A receiver's own shard may have been read before the merge, so its opt-out is listed here too.
+        let view = self.known(tenant)?;
+        let current = |opt_out| view.catalog.successors().current(opt_out);
+        let mut of_receivers = Vec::new();
+        let mut opt_outs = Vec::new();
+        for StoredOptOut { customer, opt_out, receivers: digests } in stored {
+            let known = Vec::from_iter(digests.iter().filter_map(|digest| receivers.get(digest)?.as_ref()));
+            let has_it = |receiver: &&&Receiver| receiver.opt_outs.iter().any(|own| current(*own) == current(opt_out));
+            of_receivers.extend(known.iter().filter(has_it).map(|one| (one.person.clone(), opt_out, Vec::new())));
+            opt_outs.push((customer, opt_out, known.iter().map(|one| one.id.clone()).collect()));
+        }
+
+        opt_outs.append(&mut of_receivers);
         Ok(ListedOptOuts { opt_outs, exported_at, next })
     }
 
-    /// Clears the receiver of each of one id's opt-outs that this receiver still has.
-    async fn keep_lifters(
-        &self,
-        tenant: &TenantId,
-        of_id: &mut [StoredOptOut],
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        let Some(person) = of_id.iter().find_map(|one| one.given_to.as_ref()) else { return Ok(()) };
-        let found = self.find_profile(tenant, person, deadline).await?;
+    /// Reads the customer whose id has the keyed hash `digest`; `None` if that id is erased or has no profile.
+    async fn receiver(&self, tenant: &TenantId, digest: u64, deadline: Instant) -> Result<Option<Receiver>, Error> {
+        let request = ShardRequest::Lookup(tenant.clone(), Lookup::Customer(digest));
+        let answer = self.inner.leader_client.call_slot(Slot::of(digest), &request, deadline).await?;
+        let ShardAnswer::Customers(mut ids, _) = answer else { return Err(Error::Unknown) };
+        let Some(id) = ids.pop() else { return Ok(None) };
 
-        let successors = found.view.catalog.successors();
-        for one in of_id.iter_mut().filter(|one| found.opt_outs().contains(&successors.current(one.opt_out))) {
-            one.given_to = None;
-        }
-        Ok(())
+        let found = self.find_profile(tenant, &id, deadline).await?;
+        Ok(Some(Receiver { id, opt_outs: found.opt_outs().to_vec(), person: found.customer }))
     }
 
     /// Returns the erasures that may have come after an export at `exported_at`.

@@ -123,6 +123,7 @@ impl ShardRequest {
                 | Lookup::MovedOrders { customer, .. }
                 | Lookup::Erasure { customer, .. },
             ) => holds(tenant, customer),
+            ShardRequest::Lookup(_, Lookup::Customer(digest)) => share.slots.contains(Slot::of(*digest)),
             ShardRequest::Lookup(_, Lookup::Forwarded { slot, .. }) => share.slots.contains(*slot),
             ShardRequest::Scan(_, portion) => share.slots.covers(&portion.slots),
             ShardRequest::Lookup(_, Lookup::Held(_, expected)) => *expected == share.slots,
@@ -293,6 +294,8 @@ pub(crate) enum Lookup {
     Parents { customer: CustomerId, of: CustomerId },
     /// Lists the orders that went to other profiles through the links of an id, if that id leads to `into`.
     MovedOrders { customer: CustomerId, into: CustomerId },
+    /// Finds the id that has this keyed hash, unless it is erased.
+    Customer(u64),
 }
 
 /// The part of a shard that a scan reads.

@@ -191,6 +191,9 @@ pub(super) fn look_up(
             let orders = profile.as_deref().and_then(Profile::merges).map(|merges| merges.moved_orders().to_vec());
             ShardAnswer::MovedOrders(orders.unwrap_or_default())
         }
+        Lookup::Customer(digest) => {
+            ShardAnswer::Customers(Vec::from_iter(state.customer_by_digest(tenant, *digest)), None)
+        }
         Lookup::KnownNames(names) => {
             let is_known = |name: &&String| state.symbols(tenant).is_some_and(|symbols| symbols.find(name).is_some());
             ShardAnswer::Names(names.iter().filter(is_known).cloned().collect())

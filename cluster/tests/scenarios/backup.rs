@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{CustomerId, OptOut};
-use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -208,12 +207,12 @@ async fn export_opt_outs(node: &Handle) -> Vec<ExportedOptOut> {
     let mut next = Some(Listing::WHOLE);
     while let Some(at) = next {
         let page = node.opt_outs(&tenant(), at, soon() + Duration::from_secs(8)).await.unwrap();
-        for StoredOptOut { customer, given_to, .. } in page.opt_outs {
+        for (customer, _, given_to) in page.opt_outs {
             lines.push(ExportedOptOut {
                 tenant: tenant(),
                 customer,
                 target: None,
-                is_lifted: given_to.is_some(),
+                given_to,
                 exported_at: page.exported_at,
             });
         }
@@ -236,7 +235,7 @@ async fn a_restore_keeps_the_exported_opt_outs_of_offers_that_its_backup_lacks()
             tenant: tenant(),
             customer: customer(1),
             target,
-            is_lifted: false,
+            given_to: Vec::new(),
             exported_at: node.time().unwrap(),
         }
     });

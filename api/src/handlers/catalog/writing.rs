@@ -84,31 +84,34 @@ pub(super) async fn write_opt_outs(
         }
     }
 
-    let mut of_lifted = Vec::new();
+    let mut of_merged_ids = Vec::new();
     for (line, (customer, patch)) in lines.iter().zip(&mut patches) {
-        let lifted_by = line.members().get("liftedBy").and_then(|person| person.as_text());
-        of_lifted.extend(lifted_by.map(|person| keep_lifted(ctx, (customer, CustomerId::new(person)), patch)));
+        let listed = line.members().get("givenTo").and_then(|given_to| given_to.as_list()).unwrap_or_default();
+        let receivers = Vec::from_iter(listed.iter().filter_map(|id| id.as_text()).map(CustomerId::new));
+        if !receivers.is_empty() {
+            of_merged_ids.push(keep_given(ctx, (customer, receivers), patch));
+        }
     }
-    while !of_lifted.is_empty() {
-        try_join_all(of_lifted.split_off(of_lifted.len().saturating_sub(MERGES_AT_ONCE))).await?;
+    while !of_merged_ids.is_empty() {
+        try_join_all(of_merged_ids.split_off(of_merged_ids.len().saturating_sub(MERGES_AT_ONCE))).await?;
     }
-    drop(of_lifted);
+    drop(of_merged_ids);
 
     let written = ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline).await;
     written.map(|_| skipped).map_err(|error| part_written(error, kind, lines))
 }
 
-/// Gives `id` the opt-outs of `patch` as ones that `person` has lifted, and removes them from the patch.
+/// Gives `id` the opt-outs of `patch` as ones that `receivers` have received from it, and removes them from the patch.
 /// If the shard refuses that, for example because `id` leads to another customer, they stay in the patch.
-async fn keep_lifted(
+async fn keep_given(
     ctx: &RequestContext,
-    (id, person): (&CustomerId, CustomerId),
+    (id, receivers): (&CustomerId, Vec<CustomerId>),
     patch: &mut ProfilePatch,
 ) -> Result<(), Error> {
     let mut left = LeftBehind::default();
     left.opt_outs.clone_from(&patch.opt_outs.add);
 
-    match ctx.handle().import_left_behind(ctx.tenant(), (id, &person), left, ctx.deadline).await {
+    match ctx.handle().import_left_behind(ctx.tenant(), (id, receivers), left, ctx.deadline).await {
         Err(Error::Moved { .. } | Error::Invalid(_) | Error::QuotaExceeded(_)) => Ok(()),
         imported => imported.map(|()| patch.opt_outs.add.clear()),
     }

@@ -11,7 +11,6 @@ use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{CustomerId, OptOut};
-use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::apply::visitors::visitor_key_of;
 use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
 use proffer_engine::profile::state::suppression::parse_hashed_id;
@@ -52,15 +51,15 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let exported_at = iso(exported_at);
 
     // An entity without a name here is deleted, or newer than this node's view. Reading a profile waits for its shard's view.
-    let mut of_profiles = opt_outs.iter().filter(|one| parse_hashed_id(&one.customer.0).is_none());
-    let view = match of_profiles.find(|one| !is_named(&describe_opt_out(one.opt_out, &ctx.view.catalog))) {
-        Some(one) => handle.find_profile(tenant, &one.customer, ctx.deadline).await?.view,
+    let mut of_profiles = opt_outs.iter().filter(|(customer, ..)| parse_hashed_id(&customer.0).is_none());
+    let view = match of_profiles.find(|(_, opt_out, _)| !is_named(&describe_opt_out(*opt_out, &ctx.view.catalog))) {
+        Some((customer, ..)) => handle.find_profile(tenant, customer, ctx.deadline).await?.view,
         None => Arc::clone(&ctx.view),
     };
 
     // A profile may store one opt-out under several keys of its entity.
     let mut listed = BTreeSet::new();
-    let items = opt_outs.iter().filter_map(|StoredOptOut { customer, opt_out, given_to }| {
+    let items = opt_outs.iter().filter_map(|(customer, opt_out, given_to)| {
         let entry = describe_opt_out(*opt_out, &view.catalog);
         let is_absent = !is_named(&entry);
         let scope = entry.scope;
@@ -71,7 +70,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             scope: scope.to_owned(),
             id: id.map(str::to_owned),
             absent: is_absent.then_some(true),
-            lifted_by: given_to.as_ref().map(|person| person.0.to_string()),
+            given_to: given_to.iter().map(|person| person.0.to_string()).collect(),
             exported_from: tenant.0.to_string(),
             exported_at: exported_at.clone(),
         })

@@ -282,7 +282,7 @@ impl Driver {
         // Without its merge, an alias would have the opt-outs that its person has lifted.
         if self.refusals.is_some() {
             let customers = Vec::from_iter(ledger.customers().into_iter().map(|id| Value::from(run.customer_id(id))));
-            lines.retain(|line| line["liftedBy"].is_null() || customers.contains(&line["customerId"]));
+            lines.retain(|line| line["givenTo"].is_null() || customers.contains(&line["customerId"]));
         }
 
         // An export has only the hash of an erased id, so the tenant brings its own suppression list.

@@ -83,7 +83,7 @@ async fn an_export_has_every_kind_of_opt_out_and_imports_as_it_is() {
     }
     shop.post(SET_CONSENT, choice("42", general("in"))).await;
     let left = shop.exported().await;
-    assert_eq!((Vec::from_iter(summary(&left)), &left[0]["liftedBy"]), (vec!["old offer".to_owned()], &json!("new")));
+    assert_eq!((Vec::from_iter(summary(&left)), &left[0]["givenTo"]), (vec!["old offer".to_owned()], &json!(["new"])));
     shop.import_opt_outs(&lines).await;
     assert_eq!(Vec::from_iter(summary(&shop.exported().await)), expected);
     assert_eq!(shop.alloy(&[], json!({})).await, "");

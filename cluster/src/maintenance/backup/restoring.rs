@@ -5,7 +5,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use proffer_engine::catalog::Catalog;
-use proffer_engine::keys::{OptOut, TenantId};
+use proffer_engine::keys::{CustomerId, OptOut, TenantId};
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, Erasure, former_alias_digest};
 use proffer_engine::profile::slots::{Slot, SlotKey};
 use proffer_engine::profile::state::suppression::{ErasedOrder, parse_hashed_id};
@@ -101,14 +101,14 @@ impl Replay<'_> {
             return;
         };
         for opt_out in opt_outs {
-            self.add_opt_out(id.clone(), *opt_out, at, MOVES_MAX);
+            self.add_opt_out(id.clone(), *opt_out, &[], at);
         }
     }
 
-    /// Adds an opt-out to an id, and to each profile that the id leads to within `moves_max` links.
-    fn add_opt_out(&mut self, mut id: ProfileId, opt_out: OptOut, at: Timestamp, moves_max: u8) {
+    /// Adds an opt-out to an id, and to each profile that the id leads to, except the customers that it was `given_to`.
+    fn add_opt_out(&mut self, mut id: ProfileId, opt_out: OptOut, given_to: &[CustomerId], at: Timestamp) {
         let Some(tenant) = self.catalog.tenant(&id.tenant) else { return };
-        for moves in 0..=moves_max {
+        for moves in 0..=MOVES_MAX {
             let slot = self.key.slot(&id.tenant, &id.customer.0);
             let state = self.shard(slot);
             // The target of an unfinished merge may have been erased.
@@ -116,7 +116,7 @@ impl Replay<'_> {
                 return;
             }
 
-            let Some(target) = state.replay_opt_out(id, opt_out, at, tenant.quotas()) else { return };
+            let Some(target) = state.replay_opt_out(id, (opt_out, given_to), at, tenant.quotas()) else { return };
             id = target;
         }
     }
@@ -136,15 +136,13 @@ impl Replay<'_> {
                 continue;
             };
 
-            let ExportedOptOut { tenant, customer, exported_at, is_lifted, .. } = line;
+            let ExportedOptOut { tenant, customer, exported_at, given_to, .. } = line;
             let erased_since = last.after(exported_at, &tenant, &customer).map(|_| key.digest(&tenant, &customer.0));
             if let Some(digest) = parse_hashed_id(&customer.0).or(erased_since) {
                 self.suppress(&tenant, digest, &[opt_out], &[], exported_at);
                 self.counts.opt_outs_of_erased += 1;
             } else {
-                // A lifted opt-out stays with its own id.
-                let moves_max = if is_lifted { 0 } else { MOVES_MAX };
-                self.add_opt_out(ProfileId { tenant, customer }, opt_out, exported_at, moves_max);
+                self.add_opt_out(ProfileId { tenant, customer }, opt_out, &given_to, exported_at);
                 self.counts.opt_outs += 1;
             }
         }

@@ -316,7 +316,7 @@ impl<L: StateReader> Draft<'_, L> {
                 self.redirect(&id, &mut profile, from, into)
             }
             MergeStep::Remember { into, left } => self.remember(&id, &mut profile, into, left)?,
-            MergeStep::Import { person, left } => self.import_left_behind(&id, &mut profile, person, left)?,
+            MergeStep::Import { receivers, left } => self.import_left_behind(&id, &mut profile, receivers, left)?,
             MergeStep::Leave | MergeStep::Reopen | MergeStep::Redirect { .. } | MergeStep::NoteParent(_) => {}
         }
         self.store_profile(id, profile);

@@ -23,8 +23,8 @@ pub struct StoredOptOut {
     pub customer: CustomerId,
     /// The scope of the opt-out.
     pub opt_out: OptOut,
-    /// The customer of the id's last link, if that customer has received the opt-out and so may have lifted it since.
-    pub given_to: Option<CustomerId>,
+    /// The keyed hashes of the customers who have received the opt-out from the id. They may have lifted it since.
+    pub receivers: Vec<u64>,
 }
 
 impl Profile {
@@ -47,33 +47,30 @@ impl ShardState {
     fn opt_outs_in(&self, tenant: &TenantId, slot: Slot) -> impl Iterator<Item = StoredOptOut> {
         self.entries_in(tenant, slot).flat_map(|entry| {
             let customer = CustomerId::new(&*entry.customer);
+            let merges = entry.profile.merges();
+            let linked = entry.profile.away().filter(|away| matches!(away.leaving, Leaving::Gone(..)));
+            let person = linked.map(|away| self.share.key.digest(tenant, &away.into.0));
+
             let mut stored = Vec::new();
             for &opt_out in entry.profile.own_opt_outs() {
-                let given_to = self.last_receiver(tenant, (&customer, &entry.profile), opt_out);
-                stored.push(StoredOptOut { customer: customer.clone(), opt_out, given_to });
+                let mut receivers = merges.map(|merges| merges.receivers_of(opt_out)).unwrap_or_default();
+                receivers.extend(person.filter(|person| !receivers.contains(person)));
+                stored.push(StoredOptOut { customer: customer.clone(), opt_out, receivers });
             }
 
             // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
             for alias in entry.profile.aliases() {
-                let of_alias = |&opt_out| StoredOptOut { customer: alias.clone(), opt_out, given_to: None };
+                let of_alias = |&opt_out| StoredOptOut { customer: alias.clone(), opt_out, receivers: Vec::new() };
                 stored.extend(entry.profile.own_opt_outs().iter().map(of_alias));
             }
             stored
         })
     }
 
-    /// Returns the customer of an id's last link, if that customer has received `opt_out` from the id.
-    fn last_receiver(
-        &self,
-        tenant: &TenantId,
-        (id, profile): (&CustomerId, &Profile),
-        opt_out: OptOut,
-    ) -> Option<CustomerId> {
-        let merges = profile.merges()?;
-        let away = merges.away()?;
-        let is_alias = matches!(away.leaving, Leaving::Gone(..)) && !id.is_visitor();
-        let has_given = merges.receivers_of(opt_out).contains(&self.share.key.digest(tenant, &away.into.0));
-        (is_alias || has_given).then(|| away.into.clone())
+    /// Returns the id with the keyed hash `digest`; `None` if the shard has no profile of it, or only a suppression.
+    pub fn customer_by_digest(&self, tenant: &TenantId, digest: u64) -> Option<CustomerId> {
+        let entry = self.entry_by_digest(*self.numbers.get(tenant)?, digest)?;
+        (!entry.profile.is_suppression()).then(|| CustomerId::new(&*entry.customer))
     }
 
     /// Returns about `enough` opt-outs of a tenant, and the first slot that was not read.
@@ -138,13 +135,14 @@ impl ShardState {
     }
 
     /// Adds an opt-out to `id`, without following aliases or checking quotas. Call this only before replicas start.
-    /// Returns the profile that `id` is an alias of or is being merged into, which needs the opt-out too.
+    /// Returns the profile that `id` is an alias of or is being merged into, which needs the opt-out too, unless it is
+    /// among `given_to`, the customers who have received the opt-out from `id`.
     ///
     /// `exported_at` is recorded as a visit, because an export file does not have the time of the last visit.
     pub fn replay_opt_out(
         &mut self,
         id: ProfileId,
-        opt_out: OptOut,
+        (opt_out, given_to): (OptOut, &[CustomerId]),
         exported_at: Timestamp,
         quotas: &Quotas,
     ) -> Option<ProfileId> {
@@ -156,9 +154,14 @@ impl ShardState {
             unlink(&mut profile, now);
         }
         let away = profile.away().filter(|away| !matches!(away.leaving, Leaving::Unlinked { .. }));
+        let away = away.filter(|away| !given_to.contains(&away.into));
         let target = away.map(|away| ProfileId { tenant: id.tenant.clone(), customer: away.into.clone() });
 
-        profile.interactions.get_or_insert_default().bar(opt_out);
+        let history = profile.interactions.get_or_insert_default();
+        history.bar(opt_out);
+        for person in given_to {
+            history.merges.note_given(&[opt_out], draft.digest_of_person(&id.tenant, person));
+        }
         draft.store_profile(id, profile);
         let caller = Caller { idle_seconds: quotas.visitor_idle_seconds, ..Caller::default() };
         draft.note_visit(&ShardOp::Tick, &caller, exported_at.max(now));

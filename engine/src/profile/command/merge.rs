@@ -113,8 +113,8 @@ pub enum MergeStep {
     },
     /// At any id: add what the id remembered in the tenant that it was exported from. What it knows already stays as it is.
     Import {
-        /// The customer who has the orders and has received the opt-outs.
-        person: CustomerId,
+        /// The customers who have received the opt-outs. The first has the orders.
+        receivers: Vec<CustomerId>,
         /// The opt-outs and orders.
         left: LeftBehind,
     },

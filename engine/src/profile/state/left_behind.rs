@@ -118,7 +118,7 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(())
     }
 
-    /// Adds the opt-outs and orders that the id has passed to `person` in another tenant, unless it has them.
+    /// Adds the opt-outs and orders that the id has passed to `receivers` in another tenant, unless it has them.
     ///
     /// # Errors
     /// There are opt-outs and the id leads to another customer, or the id would have too many orders or opt-outs.
@@ -126,11 +126,11 @@ impl<L: StateReader> Draft<'_, L> {
         &self,
         id: &ProfileId,
         profile: &mut Profile,
-        person: &CustomerId,
+        receivers: &[CustomerId],
         left: &LeftBehind,
     ) -> Result<(), Refusal> {
         let state = profile.check_active(self.now());
-        let is_of_last_link = state == Err(Refusal::Moved { into: person.clone() });
+        let is_of_last_link = matches!(&state, Err(Refusal::Moved { into }) if receivers.contains(into));
         match state {
             Err(Refusal::Moved { .. }) if is_of_last_link || left.opt_outs.is_empty() => {}
             state => state?,
@@ -143,14 +143,15 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::ProfileTooLarge);
         }
 
-        let person = self.digest_of_person(&id.tenant, person);
+        let receivers = Vec::from_iter(receivers.iter().map(|person| self.digest_of_person(&id.tenant, person)));
         let history = profile.interactions.get_or_insert_default();
         opt_outs.iter().for_each(|opt_out| history.bar(*opt_out));
-        history.merges.note_given(&opt_outs, person);
+        receivers.iter().for_each(|person| history.merges.note_given(&opt_outs, *person));
 
         if !history.merges.has_room_for_orders(left.orders.iter().map(|(hash, _)| *hash), ERASED_ORDERS_PER_PROFILE) {
             return Err(OrderError::TooManyMoved.into());
         }
+        let person = receivers.first().copied().unwrap_or(NO_PERSON);
         let orders = left.orders.iter().map(|&(hash, until)| MovedOrder { hash, until, person, is_of_last_link });
         history.merges.add_moved_orders(orders);
         Ok(())

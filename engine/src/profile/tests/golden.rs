@@ -530,7 +530,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         (MergeStep::NoteReturn(Some(CustomerId::new("cy"))), b"\x0d\x01\x02cy"),
         (MergeStep::NoteParent(CustomerId::new("cy")), b"\x0e\x02cy"),
         (MergeStep::OptIn { patch: Default::default(), kept: Vec::new() }, b"\x0f\0\0\0\0"),
-        (MergeStep::Import { person: CustomerId::new("cy"), left: Default::default() }, b"\x10\x02cy\0\0"),
+        (MergeStep::Import { receivers: vec![CustomerId::new("cy")], left: Default::default() }, b"\x10\x01\x02cy\0\0"),
     ];
     for (step, bytes) in steps {
         let bytes = [b"\x0d\x04acme\x03ann\x07", bytes].concat();

@@ -114,7 +114,6 @@ impl Tenant {
                 Declared { is_required: true, ..Declared::fixed(&["optedOut"], Type::Boolean) }
             }
             (Kind::OptOuts, "absent") => Declared::fixed(&["absent"], Type::Boolean),
-            (Kind::OptOuts, "liftedby") => Declared::fixed(&["liftedBy"], Type::Text),
             (Kind::OptOuts, "exportedat") => Declared::fixed(&["exportedAt"], Type::Text),
             (Kind::OptOuts, "exportedfrom") => Declared::fixed(&["exportedFrom"], Type::Text),
             (Kind::OptOuts, _) => return Err(unknown("customerId, scope, id, optedOut")),

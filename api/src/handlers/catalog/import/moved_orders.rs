@@ -54,8 +54,7 @@ impl MovedOrders {
             return Ok(());
         }
 
-        // No link leads from an id to itself, so such orders are refused under the id.
-        let holder = self.holder.as_ref().unwrap_or(&self.id);
+        let holder = Vec::from_iter(self.holder.clone());
         let latest = ctx.now().plus_ms(ctx.view.catalog.quotas().history_ms());
         let left = LeftBehind::of_orders(self.orders.iter().map(|&(hash, until)| (hash, until.min(latest))).collect());
 

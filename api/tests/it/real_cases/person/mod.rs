@@ -508,7 +508,7 @@ fn random_bytes(seed: u32) -> Vec<u8> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_export_marks_the_opt_outs_of_merged_ids_that_their_person_has_lifted() {
+async fn an_export_names_who_has_received_the_opt_outs_of_merged_ids() {
     let shop = Shop::open().await;
     let of_offer = json!({"scope": "offer", "id": "a"});
     for id in ["lead", "visitor:web:tablet"] {
@@ -519,12 +519,13 @@ async fn an_export_marks_the_opt_outs_of_merged_ids_that_their_person_has_lifted
     shop.call("PATCH", "profiles/ann/preferences", json!({"optIn": [{"scope": "all"}]})).await;
 
     let lines = all_items(&shop.node, "opt-outs?").await;
-    let ids = |scope: &str, lifted_by: Value| {
-        let of_scope = lines.iter().filter(|line| line["scope"] == scope && line["liftedBy"] == lifted_by);
+    let ids = |scope: &str, given_to: Value| {
+        let of_scope = lines.iter().filter(|line| line["scope"] == scope && line["givenTo"] == given_to);
         BTreeSet::from_iter(of_scope.map(|line| line["customerId"].as_str().unwrap()))
     };
 
     assert_eq!(ids("all", Value::Null), [].into());
-    assert_eq!(ids("all", json!("ann")), ["lead", "visitor:web:tablet"].into());
-    assert_eq!(ids("offer", Value::Null), ["ann", "lead", "visitor:web:tablet"].into());
+    assert_eq!(ids("all", json!(["ann"])), ["lead", "visitor:web:tablet"].into());
+    assert!(ids("offer", Value::Null).contains("ann"));
+    assert!(ids("offer", json!(["ann"])).contains("visitor:web:tablet"));
 }

@@ -380,6 +380,23 @@ async fn a_merged_id_keeps_the_opt_out_that_its_person_has_lifted_after_a_move()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_device_gives_its_opt_out_to_each_user_once_through_two_moves() {
+    let mut shop = after_opt_in().await;
+    link(&shop, "ann", "ben").await;
+    link(&shop, DEVICE, "cy").await;
+    for _ in 0..2 {
+        shop = move_tenant(&shop, ["history", "opt-outs"]).await;
+    }
+
+    assert!(is_out(&shop, "cy").await);
+    delete(&shop, "cy/opt-outs").await;
+    for (user, is_new) in [("ben", false), ("cy", false), ("dan", true)] {
+        link(&shop, DEVICE, user).await;
+        assert_eq!(is_out(&shop, user).await, is_new, "{user}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_order_does_not_count_again_under_its_id_after_a_move() {
     for (id, ends_before) in [("lead", true), ("lead", false), (DEVICE, true), (DEVICE, false)] {
         let shop = Shop::open().await;

@@ -208,6 +208,7 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::Parents { customer: customer("c"), of: customer("d") }),
         lookup(Lookup::MovedOrders { customer: customer("c"), into: customer("d") }),
+        lookup(Lookup::Customer(9)),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
         lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token(SiteRowKey(2)) }),
@@ -487,7 +488,7 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
             None,
         )),
         of_shard(ShardAnswer::OptOuts(
-            vec![StoredOptOut { customer: CustomerId::new("c"), opt_out: OptOut::All, given_to: None }],
+            vec![StoredOptOut { customer: CustomerId::new("c"), opt_out: OptOut::All, receivers: Vec::new() }],
             Some(Slot(7)),
         )),
         of_shard(ShardAnswer::MovedOrders(Vec::new())),

@@ -300,7 +300,7 @@ fn a_replayed_opt_out_survives_an_alias_that_has_ended_since_the_backup() {
     let mut state = ShardState::new();
     merge_within(&mut state, START, 1, "visitor:v", "ann").unwrap();
     let exported_at = START.plus_ms(MERGED_MS + DAY_MS);
-    state.replay_opt_out(id("visitor:v"), OptOut::All, exported_at, &Default::default());
+    state.replay_opt_out(id("visitor:v"), (OptOut::All, &[]), exported_at, &Default::default());
     run(&mut state, exported_at, ShardOp::Tick);
     assert_eq!(state.profile(&id("visitor:v")).unwrap().opt_outs(), [OptOut::All]);
 }
