@@ -193,13 +193,6 @@ fn ports(
     cluster::Ports { disk, network, offload, clock, entropy: Arc::new(SystemEntropy), fatal: Arc::new(AbortProcess) }
 }
 
-/// Hands a listener to another runtime, which then also polls its connections.
-fn move_to(runtime: &tokio::runtime::Handle, listener: TcpListener) -> std::io::Result<TcpListener> {
-    let listener = listener.into_std()?;
-    let _runtime = runtime.enter();
-    TcpListener::from_std(listener)
-}
-
 /// A running node.
 pub struct Node {
     /// The URL for clients.
@@ -252,18 +245,15 @@ impl Node {
         let spare = || Arc::new(Connections::new(OPERATOR_CONNECTIONS_MAX));
         let operators = composition.admin.map(|admin| (admin, "--admin HOST:PORT", ListenerRole::Whole, spare()));
 
-        let threads = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
         let mut listeners = Vec::new();
         for (listen, option, role, connections) in [clients].into_iter().chain(operators) {
             let listener = TcpListener::bind(listen).await.map_err(|error| bind::explain(&error, listen, option))?;
-            let listener = move_to(threads.http(), listener)?;
             listeners.push((listener.local_addr()?, listener, role, connections));
         }
         let addresses: Vec<_> = listeners.iter().map(|(address, ..)| *address).collect();
 
         let serve = |(_, listener, role, connections)| {
             let service = switch.behind(role, folders(&composition, role));
-            let _runtime = threads.http().enter();
             serve(listener, certificate.clone(), connections, service)
         };
         let servers: Vec<_> = listeners.into_iter().map(serve).collect();
@@ -274,7 +264,7 @@ impl Node {
         });
 
         let recovered =
-            recover(&composition, (addresses[0], console_url.clone()), connections, expiries, &switch, threads).await;
+            recover(&composition, (addresses[0], console_url.clone()), connections, expiries, &switch).await;
         let abort = |_: &anyhow::Error| servers.iter().for_each(|server| server.ended.abort());
         let (handle, interface) = recovered.inspect_err(abort)?;
         let pending_key = PendingFirstKey::begin(handle.clone(), composition.first_key).await.inspect_err(abort)?;
@@ -340,7 +330,6 @@ async fn recover(
     connections: Arc<Connections>,
     certificate_expiries: Arc<api::CertificateExpiries>,
     switch: &StartupSwitch<Interface>,
-    offload: Arc<Threads>,
 ) -> anyhow::Result<(Handle, Interface)> {
     let peer = composition.peer;
     let advertise = composition.advertise.as_deref();
@@ -373,6 +362,7 @@ async fn recover(
         }
     };
 
+    let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
     let slowdown = test_slowdown().unwrap_or(1);
     let mut config = cluster::Config {
         escrow_wait: composition.cluster.escrow_wait * slowdown,

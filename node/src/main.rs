@@ -3,9 +3,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::ArgMatches;
-use proffer_node::adapters::offload::node_runtime;
 use proffer_node::cli::{
     Cli, Command, audit, backup, bench, budgets, catalog, certs, cluster, codes, compare, config, decide, demo,
     demo_cluster, export, import, keys, manual, models, recover_meta, replay, report, serve, welcome,
@@ -14,33 +12,26 @@ use proffer_node::client::Client;
 use proffer_node::log;
 #[cfg(feature = "otel")]
 use proffer_node::spans;
-use tokio::runtime::{Builder, Runtime};
 
 /// jemalloc's own threads return free memory to the system, also while the node is idle (docs/adr/0080).
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-fn main() -> ExitCode {
+#[tokio::main]
+async fn main() -> ExitCode {
     log::install_panic_hook();
 
     if std::env::args_os().len() <= 1 {
         return std::io::stdout().write_all(welcome().as_bytes()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     let (cli, matches) = config::parse(std::env::args_os().collect()).unwrap_or_else(|error| error.exit());
-    match start_runtime(&cli.command).and_then(|runtime| runtime.block_on(run(cli, &matches))) {
+    match run(cli, &matches).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
             ExitCode::FAILURE
         }
     }
-}
-
-/// Starts the runtime of a command. In a node, it runs the shards and their replication.
-fn start_runtime(command: &Command) -> anyhow::Result<Runtime> {
-    let is_node = matches!(command, Command::Serve(_) | Command::Demo(_));
-    let mut builder = if is_node { node_runtime() } else { Builder::new_multi_thread() };
-    builder.enable_all().build().context("cannot start threads")
 }
 
 async fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<()> {

@@ -1,7 +1,6 @@
 //! The actors: the only code that uses ractor. They are thin wrappers around the leaders in `shard` and `meta`.
 
 mod acknowledge;
-mod commit_delay;
 mod fences;
 mod log_adapter;
 mod meta;

@@ -14,7 +14,6 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::actors::check_level;
-use crate::actors::commit_delay::CommitDelay;
 use crate::actors::log_adapter::{LogAdapter, LogMsg};
 use crate::actors::timer::Alarm;
 use crate::decision_log::{DecisionLog, ShardLog};
@@ -135,7 +134,6 @@ pub(crate) struct ShardBody {
     propose: ProposeShard,
     proposals: JoinSet<()>,
     alarm: Alarm,
-    commit_delay: CommitDelay,
     posting: Posting,
     records: ShardLog,
     replay_time: ReplayTime,
@@ -179,14 +177,13 @@ impl Actor for ShardActor {
         });
 
         let leader = ShardLeader::new(context.leader.clone(), state, applied, context.now());
-        let (alarm, commit_delay, posting) = Default::default();
+        let (alarm, posting) = Default::default();
         let mut body = ShardBody {
             leader,
             context,
             propose,
             proposals,
             alarm,
-            commit_delay,
             posting,
             records,
             replay_time,
@@ -221,7 +218,6 @@ impl Actor for ShardActor {
             }
             ShardMsg::Proposed(proposed) => {
                 body.leader.proposed(proposed).map_err(violated)?;
-                body.commit_delay.begin(body.leader.queued_commands(), now.instant);
                 // The port may know of a newer leader than the result does.
                 let leader = *body.propose.leader().borrow();
                 body.set_leadership(leader, &myself);
@@ -265,7 +261,7 @@ impl Actor for ShardActor {
         body.run_batch(&myself);
         // Before the actor closes an entry, it lets the ready tasks run. Their calls then share the entry and its syncs.
         for _ in 0..GATHER_ROUNDS {
-            if !body.leader.can_add_to_next_entry() || body.delayed_until().is_some() {
+            if !body.leader.can_add_to_next_entry() {
                 break;
             }
             body.note_busy(started);
@@ -276,11 +272,6 @@ impl Actor for ShardActor {
 
         body.finish_turn(&myself);
         body.note_busy(started);
-
-        // Other threads keep the inbox full, and Raft may have no other thread than this one.
-        if body.is_work_queued {
-            tokio::task::yield_now().await;
-        }
         Ok(())
     }
 
@@ -402,23 +393,13 @@ impl ShardBody {
         }
     }
 
-    /// Returns the time until which the next entry waits for more calls; `None` if no entry waits.
-    fn delayed_until(&self) -> Option<Instant> {
-        let can_grow = self.leader.can_add_to_next_entry();
-        can_grow.then(|| self.commit_delay.until(self.leader.queued_commands(), Instant::now())).flatten()
-    }
-
     /// Proposes the queued commands, and arranges the actor's next wake-up.
     fn finish_turn(&mut self, myself: &ActorRef<ShardMsg>) {
         if let Some(reason) = self.propose.stuck() {
             self.leader.refuse_queued(&reason);
         }
 
-        let delayed_until = self.delayed_until();
-        if delayed_until.is_none()
-            && let Some((commands, leader)) = self.leader.next_entry()
-        {
-            self.commit_delay.note_entry(&commands);
+        if let Some((commands, leader)) = self.leader.next_entry() {
             self.context.inbox.meter.entries.add(1);
             self.context.inbox.meter.commands.add(commands.len() as u64);
             while self.proposals.try_join_next().is_some() {}
@@ -442,7 +423,7 @@ impl ShardBody {
         let ring = myself.clone();
         let lacks_lease = !self.may_read && self.context.reads == Reads::Lease && self.leader.leads();
         let again = lacks_lease.then(|| Instant::now() + Duration::from_millis(LEASE_RETRY_MS));
-        let next = [self.leader.next_timer(), self.posting.due(), again, delayed_until].into_iter().flatten().min();
+        let next = [self.leader.next_timer(), self.posting.due(), again].into_iter().flatten().min();
         self.alarm.set(next, move || drop(ring.cast(ShardMsg::Ring)));
     }
 }

@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::ports::clock::Clock;
-use crate::ports::offload::worker_threads;
 use crate::requests::Operation;
 use crate::routing::{LeaderClient, soon};
 use crate::types::group::Group;
@@ -70,9 +69,8 @@ impl History {
         } else if large().next().is_some() {
             (2, round.max_shards, "a shard is large")
         } else if self.busy.values().any(|rounds| *rounds >= AUTOSCALE_BUSY_ROUNDS) {
-            // More shards than threads do not help, not even against one customer who gets all the calls.
-            let threads = round.nodes.saturating_mul(worker_threads(round.cores));
-            (2, round.max_shards.min(threads), "a shard limits throughput")
+            // More shards than cores do not help, not even against one customer who gets all the calls.
+            (2, round.max_shards.min(round.nodes.saturating_mul(round.cores)), "a shard limits throughput")
         } else {
             return None;
         };
@@ -182,7 +180,7 @@ mod tests {
         assert_eq!(first_request(|number| if number == 10 { round(0, 0.5) } else { busy() }), Some((28, 8)));
         assert_eq!(first_request(|_| Round { used_cores: 7.0, ..busy() }), None);
         assert_eq!(first_request(|_| Round { used_cores: 7.0, shards: 1, ..busy() }), Some((18, 2)));
-        assert_eq!(first_request(|_| Round { shards: 16, ..busy() }), Some((18, 21)));
+        assert_eq!(first_request(|_| Round { shards: 16, ..busy() }), Some((18, 24)));
         assert_eq!(first_request(|_| Round { max_shards: 0, ..busy() }), None);
     }
 }

@@ -90,9 +90,3 @@ pub(crate) async fn try_call<T: Send + 'static, E: ToString>(
     let work = move || work().map_err(|error| error.to_string());
     call(offload, Pool::Bulk, work).await.map_err(|lost| lost.to_string())?
 }
-
-/// Returns the number of threads that run a node's shards on a machine with this many `cores`. HTTP has as many, so that
-/// each side leaves one core to the other (docs/adr/0081).
-pub fn worker_threads(cores: u16) -> u16 {
-    cores.saturating_sub(1).max(1)
-}

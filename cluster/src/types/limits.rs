@@ -107,10 +107,6 @@ pub const BULK_TURN: Duration = Duration::from_millis(20);
 pub const BATCH_REQUESTS_MAX: usize = 16;
 /// Number of times that a shard's actor lets ready tasks run before it closes a log entry.
 pub const GATHER_ROUNDS: usize = 3;
-/// Minimum number of calls in a shard's log entry after which the next entry waits for more calls.
-pub const COMMIT_DELAY_MIN_CALLS: usize = 12;
-/// Maximum time for which that entry waits. Timers round it up by as much as a millisecond.
-pub const COMMIT_DELAY_MAX: Duration = Duration::from_millis(1);
 /// Maximum size of a log entry that a leader builds from waiting commands.
 pub const ENTRY_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of commands in one log entry.

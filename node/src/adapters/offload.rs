@@ -1,16 +1,14 @@
-//! Threads for HTTP, and for work that must not block an async runtime.
+//! Threads for work that must not block the async runtime.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use proffer_cluster::ports::clock::Clock;
-use proffer_cluster::ports::offload::{Offload, Pool, Running, Step, worker_threads};
+use proffer_cluster::ports::offload::{Offload, Pool, Running, Step};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
-use crate::adapters::clock::SystemClock;
 use crate::limits::{BACKGROUND_NICENESS, test_slowdown};
 
 struct Job {
@@ -27,45 +25,21 @@ impl Job {
     }
 }
 
-/// A runtime with its own threads, which may be dropped within another runtime.
-#[derive(Debug)]
-struct ThreadPool {
-    handle: Handle,
-    /// `None` only during `drop`.
-    runtime: Option<Runtime>,
-}
-
-impl ThreadPool {
-    fn start(builder: &mut Builder) -> io::Result<Self> {
-        let runtime = builder.enable_all().build()?;
-        Ok(ThreadPool { handle: runtime.handle().clone(), runtime: Some(runtime) })
-    }
-}
-
-impl Drop for ThreadPool {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
-    }
-}
-
-/// A node's threads beside the runtime of its shards: a runtime for HTTP, one thread for the log, tokio's blocking threads
-/// for bulk work, and a runtime of low priority for background work.
+/// One thread for the log, tokio's blocking threads for bulk work, and a runtime of low priority for background work.
 #[derive(Debug)]
 pub struct Threads {
-    processors: usize,
     log: mpsc::Sender<Job>,
     bulk: Handle,
-    http: ThreadPool,
-    background: ThreadPool,
+    /// The low-priority runtime for background work. `None` only during `drop`.
+    background: Option<Runtime>,
 }
 
-/// Returns a builder for the runtime of a node's shards, or for that of its HTTP connections.
-pub fn node_runtime() -> Builder {
-    let mut builder = Builder::new_multi_thread();
-    builder.worker_threads(worker_threads(SystemClock.cores()).into());
-    builder
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(background) = self.background.take() {
+            background.shutdown_background();
+        }
+    }
 }
 
 /// Lowers the priority of the current thread, on Linux only. A failure affects only fairness.
@@ -77,39 +51,32 @@ fn lower_priority() {
 }
 
 impl Threads {
-    /// Starts the threads, which end on drop. Bulk work uses `bulk`'s blocking threads.
+    /// Starts the log thread and the background runtime, which end on drop. Bulk work uses `bulk`'s blocking threads.
     ///
     /// # Errors
     /// If no thread can be started.
     pub fn start(bulk: Handle) -> io::Result<Threads> {
         let (log, jobs) = mpsc::channel::<Job>();
         std::thread::Builder::new().name("log-writer".to_owned()).spawn(move || jobs.into_iter().for_each(Job::run))?;
-
-        let processors = usize::from(SystemClock.cores());
-        let http = ThreadPool::start(node_runtime().thread_name("http"))?;
-        let background = ThreadPool::start(
-            Builder::new_multi_thread()
-                .worker_threads(processors.div_ceil(2))
-                .thread_name("background")
-                .on_thread_start(lower_priority),
-        )?;
-        Ok(Threads { processors, log, bulk, http, background })
-    }
-
-    /// Returns the runtime that serves the connections of clients and operators.
-    pub fn http(&self) -> &Handle {
-        &self.http.handle
+        let workers = bulk.metrics().num_workers().div_ceil(2);
+        let background = Builder::new_multi_thread()
+            .worker_threads(workers)
+            .thread_name("background")
+            .on_thread_start(lower_priority)
+            .enable_all()
+            .build()?;
+        Ok(Threads { log, bulk, background: Some(background) })
     }
 
     /// Returns the low-priority runtime for background work.
     pub fn background(&self) -> &Handle {
-        &self.background.handle
+        self.background.as_ref().map_or(&self.bulk, Runtime::handle)
     }
 }
 
 impl Offload for Threads {
     fn processors(&self) -> usize {
-        self.processors
+        self.bulk.metrics().num_workers()
     }
 
     fn pause(&self, time: Duration) {

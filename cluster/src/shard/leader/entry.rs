@@ -225,11 +225,6 @@ impl ShardLeader {
         self.in_flight.is_empty() && !self.queued.is_empty() && self.queued_bytes < ENTRY_BYTES_MAX
     }
 
-    /// Returns the number of commands that wait to be proposed.
-    pub(crate) fn queued_commands(&self) -> usize {
-        self.queued.len()
-    }
-
     /// Returns the next log entry to propose; `None` if nothing is queued or an earlier entry awaits its commit.
     pub(crate) fn next_entry(&mut self) -> Option<(Vec<Command>, Leader)> {
         let leader = self.leader?;
