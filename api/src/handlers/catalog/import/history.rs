@@ -119,7 +119,12 @@ pub(super) async fn write(
     let mut failure = None;
     for aliases in planned.aliases.chunks(MERGES_AT_ONCE) {
         let merged = join_all(aliases.iter().map(|alias| alias.merge(ctx))).await;
-        failure = failure.or(merged.into_iter().find_map(Result::err));
+
+        // Concurrent merges of one person's ids can cancel each other, so a conflict gets a second try by itself.
+        for (alias, result) in aliases.iter().zip(merged) {
+            let result = if let Err(Problem::Conflict { .. }) = result { alias.merge(ctx).await } else { result };
+            failure = failure.or(result.err());
+        }
     }
 
     // These come after the merges, so that the orders of an alias follow its person.
