@@ -88,7 +88,7 @@ impl Situation<'_> {
         Ok((1..).zip(reasons).filter_map(|(rank, reason)| Some((rank, reason?))).collect())
     }
 
-    /// Copies the profile without the first answer's impressions and policy holds, and without any cap counters.
+    /// Copies the profile without the first answer's propositions, impressions and policy holds, and without any cap counters.
     fn before(&self, profile: &Profile, first: &FirstAnswer, (id, decided_at): (DecisionId, Timestamp)) -> Profile {
         let mut before = profile.clone();
         let interactions = before.interactions.get_or_insert_default();
@@ -103,6 +103,7 @@ impl Situation<'_> {
         }
 
         (interactions.cap_uses, interactions.reservations) = Default::default();
+        interactions.offers.remove_propositions(id);
         interactions.policy_holds.retain(|hold| hold.decision != id);
         interactions.metrics.rewind(&self.snapshot.shared.impression_metrics, &first.metrics);
         before

@@ -36,6 +36,18 @@ async fn opt_out(shop: &Shop) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_retry_keeps_the_offer_that_has_used_the_last_unit_of_the_day_in_the_customers_time_zone() {
+    for count_on in ["decision", "impression"] {
+        let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1, "per": "day", "countOn": count_on})).await;
+        shop.put("settings", json!({"customerTimeZoneAttribute": "zone"})).await;
+
+        for _ in 0..2 {
+            assert_eq!(names(&mail(&shop).await), ["A"], "{count_on}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_resumed_mailing_skips_who_opted_out_meanwhile() {
     let shop = Shop::open().await;
     assert_eq!(names(&mail(&shop).await), ["A"]);

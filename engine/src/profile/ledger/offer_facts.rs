@@ -395,6 +395,13 @@ impl OfferFacts {
         self.propositions.replace(changes.collect());
     }
 
+    /// Removes a decision's propositions from a copy of a profile. Their outcomes stay.
+    pub(crate) fn remove_propositions(&mut self, decision: DecisionId) {
+        let candidates = self.propositions.candidates(Marks::of_decision(decision));
+        let removals = candidates.filter(|(_, known)| known.decision == decision).map(|(index, _)| (index, None));
+        self.propositions.replace(removals.collect());
+    }
+
     /// Adds the facts of another profile. The caller must attribute the outcomes again.
     pub(crate) fn take_in(&mut self, other: &OfferFacts) {
         self.outcomes.rewrite(|list| {
