@@ -3,6 +3,7 @@
 use proffer_cluster::client::opt_outs::ExportedOptOut;
 use proffer_engine::catalog::EntityKind;
 use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::profile::command::Sharing;
 use proffer_engine::time::Timestamp;
 
 use crate::wire::profile::OptOutScope;
@@ -23,6 +24,9 @@ pub struct ExportedLine {
     /// The customers who have received the opt-out from this merged id, and so do not get it from a further merge.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) given_to: Vec<String>,
+    /// Present if the id has the opt-out only as an alias of this customer. The id keeps it until it leads to that customer again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) inherited_from: Option<String>,
     /// The tenant that the opt-out was exported from.
     pub(crate) exported_from: String,
     /// The time of the export.
@@ -42,7 +46,8 @@ impl ExportedLine {
         let tenant = TenantId::new(&self.exported_from);
         let customer = CustomerId::new(&self.customer_id);
         let given_to = self.given_to.iter().map(CustomerId::new).collect();
-        Some(ExportedOptOut { tenant, customer, target, given_to, exported_at: parse_time(&self.exported_at)? })
+        let sharing = Sharing { given_to, inherited_from: self.inherited_from.map(CustomerId::new) };
+        Some(ExportedOptOut { tenant, customer, target, sharing, exported_at: parse_time(&self.exported_at)? })
     }
 }
 

@@ -97,6 +97,8 @@ record! {
         pub opted_out: bool => "optedOut" = true,
         /// Set by an export: the customers who have received the opt-out from this merged id. They do not get it again.
         pub given_to: Vec<Customer> => "givenTo" = Vec::new(),
+        /// Set by an export if the id has the opt-out only as an alias of this customer. The id keeps it until it leads to that customer again.
+        pub inherited_from: Option<Customer> => "inheritedFrom" = None,
         /// The tenant that the line was exported from. Only a backup restore uses this field.
         pub exported_from: Option<Name> => "exportedFrom" = None,
         /// The time at which the line was exported. The line is ignored if the customer was erased after that time.

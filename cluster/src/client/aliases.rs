@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use proffer_engine::keys::{CustomerId, OptOut, TenantId};
+use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::apply::merging::Unmergeable;
-use proffer_engine::profile::command::patch::SetPatch;
+use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{LeftBehind, MergeStep};
+use proffer_engine::profile::command::{LeftBehind, Merge, MergeStep, ShardOp, Sharing};
 use proffer_engine::profile::state::InteractionHistory;
 use proffer_engine::profile::state::merges::{Arrival, MergeId, Merges, MovedOrder};
 use tokio::time::Instant;
@@ -124,20 +124,26 @@ impl Handle {
         if let ShardAnswer::MovedOrders(orders) = answer { Ok(orders) } else { Err(Error::Unknown) }
     }
 
-    /// Has `id` remember the opt-outs and orders that it has passed to `receivers` in the tenant that it was exported from.
-    /// They get none of them. Idempotent.
+    /// Has `id` remember the opt-outs and orders that it has shared with other customers in the tenant that it was exported
+    /// from. The receivers get none of them. An alias passes an inherited opt-out on to its person. Idempotent.
     ///
     /// # Errors
-    /// [`Error::Moved`] if there are opt-outs and `id` leads to another customer; and see [`Error`].
+    /// [`Error::Moved`] if the id has opt-outs of its own and leads to another customer; and see [`Error`].
     pub async fn import_left_behind(
         &self,
         tenant: &TenantId,
-        (id, receivers): (&CustomerId, Vec<CustomerId>),
+        (id, sharing): (&CustomerId, Sharing),
         left: LeftBehind,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let step = MergeStep::Import { receivers, left };
-        self.take_step(tenant, id, MergeId::default(), step, deadline).await
+        let is_inherited = sharing.inherited_from.is_some();
+        let step = MergeStep::Import { sharing, left };
+        match self.take_step(tenant, id, MergeId::default(), step.clone(), deadline).await {
+            Err(Error::Moved { into }) if is_inherited => {
+                self.take_step(tenant, &into, MergeId::default(), step, deadline).await
+            }
+            imported => imported,
+        }
     }
 
     /// Lifts the opt-outs that an alias and its parents keep, after `patch` was accepted under the alias `id`.
@@ -146,15 +152,15 @@ impl Handle {
         &self,
         tenant: &TenantId,
         (id, before): (&CustomerId, &Found),
-        patch: &SetPatch<OptOut>,
-        deadline: Instant,
+        patch: &ProfilePatch,
+        call @ Call { deadline, .. }: Call,
     ) -> Result<(), Error> {
         let after = self.find_profile(tenant, id, deadline).await?;
-        let mut keepers = BTreeSet::new();
-        for person in [before, &after].into_iter().filter(|person| person.customer != *id) {
-            keepers.insert(id.clone());
-            keepers.extend(person.history().into_iter().flat_map(|history| history.merges.parents_of(id)));
+        if before.customer == *id && after.customer == *id {
+            return Ok(());
         }
+        let histories = [before, &after].into_iter().filter_map(Found::history);
+        let parents = BTreeSet::from_iter(histories.flat_map(|history| history.merges.parents_of(id)));
 
         // The write has gone to one of the two profiles.
         let mut kept = after.opt_outs().to_vec();
@@ -163,14 +169,18 @@ impl Handle {
             kept.retain(|opt_out| earlier.opt_outs().contains(opt_out));
         }
 
-        kept.extend(&patch.add);
+        kept.extend(&patch.opt_outs.add);
         let kept = after.view.catalog.with_earlier_scopes(&kept);
+        let lift = |completes| MergeStep::OptIn { patch: patch.opt_outs.clone(), kept: kept.clone(), completes };
 
-        for keeper in keepers {
-            let step = MergeStep::OptIn { patch: patch.clone(), kept: kept.clone() };
-            self.take_step(tenant, &keeper, MergeId::default(), step, deadline).await?;
+        for parent in parents {
+            self.take_step(tenant, &parent, MergeId::default(), lift(None), deadline).await?;
         }
-        Ok(())
+
+        // The caller's trust level selects the table of its key.
+        let step = lift(patch.idempotency);
+        let last = Merge { tenant: tenant.clone(), customer: id.clone(), merge: MergeId::default(), step };
+        self.write_one(tenant, id, ShardOp::Merge(Box::new(last)), call).await
     }
 
     /// Unlinks an id from the profile that it was merged into. The id gets an empty profile with its own opt-outs, and

@@ -267,7 +267,7 @@ impl Handle {
         // An alias loses its own opt-outs last, so that a refused call lifts nothing.
         let before = self.find_profile(tenant, customer, call.deadline).await?;
         self.write_patch(tenant, customer, &patch, call).await?;
-        let lifted = Box::pin(self.lift_copies(tenant, (customer, &before), &patch.opt_outs, call.deadline));
+        let lifted = Box::pin(self.lift_copies(tenant, (customer, &before), &patch, call));
         lifted.await.map_err(Error::in_doubt)
     }
 

@@ -29,7 +29,8 @@ use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest, TrafficClas
 use crate::requests::{Call, Found};
 use crate::routing::{FailedStep, LeaderClient, repeat, soon};
 use crate::types::error::Error;
-use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS, MOVES_MAX};
+use crate::types::group::Group;
+use crate::types::limits::{GENERATION_GRACE_MS, MERGES_AT_ONCE, MERGES_ROUND_MS, MOVES_MAX};
 
 /// Drives merges of profiles from step to step.
 pub(crate) struct Merging {
@@ -120,12 +121,25 @@ impl Merging {
             let answer = client.call_slot(slot, &request, deadline).await?;
             let ShardAnswer::Transfer(transfer) = answer else { return Err(Error::Unknown) };
 
+            let recovery = self.recovery_of_target(of).filter(|end| transfer.sealed_at <= *end);
+            if let Some(end) = recovery.filter(|_| !transfer.units.loans.is_empty()) {
+                self.step(of, of.source, MergeStep::ForfeitLoans(end), deadline).await?;
+                continue;
+            }
+
             // If the slot has moved, either shard may have answered.
             if client.local.owner(slot) == shard {
                 client.book_loans(shard, &transfer.lent, deadline).await?;
                 return Ok(transfer);
             }
         }
+    }
+
+    /// Returns the time until which lost replicas of the target's shard may have acted; `None` if it had no forced recovery.
+    fn recovery_of_target(&self, of: Pair<'_>) -> Option<Timestamp> {
+        let local = &self.leader_client.local;
+        let shard = local.owner(local.slot(of.tenant, of.target));
+        local.roster.borrow().recovery(Group::Shard(shard)).map(|recovery| recovery.at.plus_ms(GENERATION_GRACE_MS))
     }
 
     /// Completes a merge: redirects the ids that lead to the source, removes the source, then notifies the target.
@@ -153,7 +167,12 @@ impl Merging {
         let ShardAnswer::Arriving(arriving) = answer else { return Err(Error::Unknown) };
 
         match arriving {
-            None => self.step(of, of.source, MergeStep::Reopen, deadline).await,
+            None => {
+                if let Some(end) = self.recovery_of_target(of) {
+                    self.step(of, of.source, MergeStep::ForfeitLoans(end), deadline).await?;
+                }
+                self.step(of, of.source, MergeStep::Reopen, deadline).await
+            }
             Some(Arriving::Settled) => self.step(of, of.source, MergeStep::Leave, deadline).await,
             // Whoever leads the target's shard goes on with it.
             Some(Arriving::Expected | Arriving::Received) => Ok(()),
@@ -584,8 +603,11 @@ fn longest_alias(merged_at: Timestamp) -> Span {
     Span { from: merged_at, until: merged_at.plus_ms(MERGED_MS) }
 }
 
-/// Runs calls to shards a few at a time, because all at once could overflow a shard's inbox.
-pub(super) async fn in_batches<T>(mut calls: Vec<BoxFuture<'_, Result<T, Error>>>) -> Result<Vec<T>, Error> {
+/// Runs calls to shards a few at a time, because all at once could overflow a shard's inbox. The results are in no useful order.
+///
+/// # Errors
+/// The first error of a call. Later batches do not run.
+pub async fn in_batches<T>(mut calls: Vec<BoxFuture<'_, Result<T, Error>>>) -> Result<Vec<T>, Error> {
     const BATCH: usize = 64;
     let mut results = Vec::new();
     while !calls.is_empty() {

@@ -21,4 +21,5 @@ mod scanning;
 mod transactions;
 pub mod usage;
 
+pub use merging::in_batches;
 pub(crate) use redemptions::Checkouts;

@@ -7,6 +7,7 @@ use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::{CustomerId, OptOut, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
+use proffer_engine::profile::command::Sharing;
 use proffer_engine::profile::slots::{Slot, SlotKey};
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
@@ -26,8 +27,8 @@ pub struct ExportedOptOut {
     pub customer: CustomerId,
     /// The kind and id of the channel, category or offer; `None` for an opt-out of everything.
     pub target: Option<(EntityKind, String)>,
-    /// The customers who have received the opt-out from the id. Each has a line too, unless they have lifted it.
-    pub given_to: Vec<CustomerId>,
+    /// The customers with whom the id shares the opt-out. Each has a line too, unless they have lifted it.
+    pub sharing: Sharing,
     /// Cluster time just before the customer's shard was read.
     pub exported_at: Timestamp,
 }
@@ -44,19 +45,20 @@ impl ExportedOptOut {
 
 /// One page of a tenant's opt-outs. It covers at most one shard, so it may be empty.
 pub struct ListedOptOuts {
-    /// Each opt-out, with the id that made it, and the customers who have received it from that id.
-    pub opt_outs: Vec<(CustomerId, OptOut, Vec<CustomerId>)>,
+    /// Each opt-out, with its id, and the customers with whom that id shares it.
+    pub opt_outs: Vec<(CustomerId, OptOut, Sharing)>,
     /// Cluster time just before the shard was read.
     pub exported_at: Timestamp,
     /// The position of the next page; `None` after the last.
     pub next: Option<Listing>,
 }
 
-/// A customer who has received an opt-out from a merged id.
+/// A customer who shares an opt-out with a merged id.
 struct Receiver {
     id: CustomerId,
     /// The customer that `id` leads to now.
     person: CustomerId,
+    /// The opt-outs of that customer that it shares with nobody else. A line without `givenTo` would make it forget them.
     opt_outs: Vec<OptOut>,
 }
 
@@ -100,7 +102,7 @@ impl Handle {
         let read = |answer| if let ShardAnswer::OptOuts(page, next) = answer { Some((page, next)) } else { None };
         let (stored, next) = self.scan_page(Scan::OptOuts { tenant: tenant.clone() }, at, read, deadline).await?;
 
-        let digests = BTreeSet::from_iter(stored.iter().flat_map(|one| &one.receivers).copied());
+        let digests = BTreeSet::from_iter(stored.iter().flat_map(|one| one.sharing.customers()).copied());
         let mut receivers = BTreeMap::new();
         for some in Vec::from_iter(digests).chunks(ALIASES_READ_AT_ONCE) {
             let reads = Vec::from_iter(some.iter().map(|digest| self.receiver(tenant, *digest, deadline)));
@@ -112,11 +114,12 @@ impl Handle {
         let current = |opt_out| view.catalog.successors().current(opt_out);
         let mut of_receivers = Vec::new();
         let mut opt_outs = Vec::new();
-        for StoredOptOut { customer, opt_out, receivers: digests } in stored {
-            let known = Vec::from_iter(digests.iter().filter_map(|digest| receivers.get(digest)?.as_ref()));
+        for StoredOptOut { customer, opt_out, sharing } in stored {
+            let known = sharing.filter_map(|digest| receivers.get(digest)?.as_ref());
             let has_it = |receiver: &&&Receiver| receiver.opt_outs.iter().any(|own| current(*own) == current(opt_out));
-            of_receivers.extend(known.iter().filter(has_it).map(|one| (one.person.clone(), opt_out, Vec::new())));
-            opt_outs.push((customer, opt_out, known.iter().map(|one| one.id.clone()).collect()));
+            let holders = known.given_to.iter().filter(has_it);
+            of_receivers.extend(holders.map(|one| (one.person.clone(), opt_out, Sharing::default())));
+            opt_outs.push((customer, opt_out, known.filter_map(|one| Some(one.id.clone()))));
         }
 
         opt_outs.append(&mut of_receivers);
@@ -131,7 +134,11 @@ impl Handle {
         let Some(id) = ids.pop() else { return Ok(None) };
 
         let found = self.find_profile(tenant, &id, deadline).await?;
-        Ok(Some(Receiver { id, opt_outs: found.opt_outs().to_vec(), person: found.customer }))
+        let mut opt_outs = found.opt_outs().to_vec();
+        if let Some(history) = found.history() {
+            opt_outs.retain(|opt_out| history.merges.sharing_of(*opt_out) == Sharing::default());
+        }
+        Ok(Some(Receiver { id, opt_outs, person: found.customer }))
     }
 
     /// Returns the erasures that may have come after an export at `exported_at`.

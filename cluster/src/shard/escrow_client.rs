@@ -134,6 +134,7 @@ impl EscrowClient {
                     | MergeStep::NoteReturn(_)
                     | MergeStep::Import { .. }
                     | MergeStep::OptIn { .. }
+                    | MergeStep::ForfeitLoans(_)
                     | MergeStep::Unlink => Vec::new(),
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));

@@ -207,12 +207,12 @@ async fn export_opt_outs(node: &Handle) -> Vec<ExportedOptOut> {
     let mut next = Some(Listing::WHOLE);
     while let Some(at) = next {
         let page = node.opt_outs(&tenant(), at, soon() + Duration::from_secs(8)).await.unwrap();
-        for (customer, _, given_to) in page.opt_outs {
+        for (customer, _, sharing) in page.opt_outs {
             lines.push(ExportedOptOut {
                 tenant: tenant(),
                 customer,
                 target: None,
-                given_to,
+                sharing,
                 exported_at: page.exported_at,
             });
         }
@@ -235,7 +235,7 @@ async fn a_restore_keeps_the_exported_opt_outs_of_offers_that_its_backup_lacks()
             tenant: tenant(),
             customer: customer(1),
             target,
-            given_to: Vec::new(),
+            sharing: Default::default(),
             exported_at: node.time().unwrap(),
         }
     });
@@ -244,6 +244,31 @@ async fn a_restore_keeps_the_exported_opt_outs_of_offers_that_its_backup_lacks()
     restore(ports, Cursor::new(file), None, lines.to_vec(), None).await.unwrap();
 
     assert_eq!(export_opt_outs(&begin("drafted-again", &disk).await).await.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_gives_an_alias_the_opt_out_of_its_person_only_while_it_lacks_the_merge() {
+    let cluster = Cluster::of("inherited", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+
+    let [card, ben] = [0, 1];
+    let (before_merge, _) = take(node).await;
+    run_steps(node, [card, ben], &["Ma"]).await;
+    let (after_merge, _) = take(node).await;
+    opt_out(node, customer(ben)).await;
+    let lines = export_opt_outs(node).await;
+
+    for (name, file) in [("before-merge", before_merge), ("after-merge", after_merge)] {
+        let disk = Arc::new(MemoryDisk::new());
+        let (ports, _) = ports(Arc::clone(&disk) as _, 93);
+        restore(ports, Cursor::new(file), None, lines.clone(), None).await.unwrap();
+        let other = begin(name, &disk).await;
+        assert!(is_opted_out(&other, card).await, "{name}");
+
+        run_steps(&other, [card, ben], &["Ma", "Ua"]).await;
+        assert_eq!([is_opted_out(&other, card).await, is_opted_out(&other, ben).await], [false, true], "{name}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -49,7 +49,7 @@ pub struct EscrowAccount {
     quote: Option<Quote>,
     /// The number and the scores of the units taken while the account was paced.
     scored: Scored,
-    /// See [`EscrowReport::net_loans`].
+    /// Units that the shard has lent in handovers and merges, minus those that it has borrowed.
     net_loans: i128,
     merges: MergeTotals,
     kind: UnitKind,
@@ -91,8 +91,8 @@ pub struct EscrowReport {
     pub as_of: Timestamp,
     /// The pacing figures, if the shard knows that the account is paced.
     pub pacing: Option<PacingReport>,
-    /// Units that the shard has lent in handovers and merges, minus those that it has borrowed. The sum over all shards
-    /// is 0 unless one of those lies between their reports.
+    /// Units that the shard has lent in handovers, minus those that it has borrowed. The sum over all shards
+    /// is 0 unless a handover lies between their reports.
     pub net_loans: i128,
 }
 
@@ -404,7 +404,7 @@ impl EscrowAccount {
 
     /// Returns [`EscrowReport::net_loans`].
     pub fn net_loans(&self) -> i128 {
-        self.net_loans
+        self.net_loans - self.merges.balance
     }
 
     /// Returns the total units returned to the ledger.
@@ -522,25 +522,27 @@ impl EscrowAccount {
             None => self.lend(amount, &mut borrower),
         };
 
+        self.merges.balance += i128::from(lent);
         if self.cooling_ms > 0 {
             self.merges.lent += lent;
         }
         lent
     }
 
-    /// Books the borrower's side of a [`Loan`](crate::budget::loans::Loan). The units of a hold become free.
+    /// Books the borrower's side of a [`Loan`](crate::budget::loans::Loan). The units of a reservation become free.
     pub(crate) fn borrow_from_merge(&mut self, amount: u64, spent_at: Option<Timestamp>) {
         let usable = if self.cooling_ms > 0 { self.merges.borrow(amount) } else { amount };
         self.spent -= i128::from(usable);
         self.net_loans -= i128::from(amount);
+        self.merges.balance -= i128::from(amount);
 
         if let Some(at) = spent_at {
             self.cool(usable, self.cooled_at(at));
         }
     }
 
-    /// Like [`EscrowAccount::reserve`], for a hold that began on another shard. It may outlast the account's period.
-    pub(crate) fn resume_hold(&mut self, amount: u64) -> bool {
+    /// Like [`EscrowAccount::reserve`], for a reservation that began on another shard. It may outlast the account's period.
+    pub(crate) fn resume_reservation(&mut self, amount: u64) -> bool {
         self.reserve(amount, Timestamp(i64::MIN))
     }
 
@@ -712,7 +714,7 @@ impl EscrowAccount {
             soft: self.soft.map(|soft| soft.taken_elsewhere),
             as_of: now,
             pacing: self.quote.map(|quote| PacingReport { quote: quote.number, scored: self.scored }),
-            net_loans: self.net_loans,
+            net_loans: self.net_loans(),
         }
     }
 

@@ -12,7 +12,7 @@ pub struct Loan {
     pub account: AccountId,
     /// The number of units.
     pub amount: u64,
-    /// The time at which an order spent the units of a rolling cap; `None` for the units of a hold.
+    /// The time at which an order spent the units of a rolling cap; `None` for the units of a reservation.
     pub spent_at: Option<Timestamp>,
 }
 
@@ -26,9 +26,11 @@ pub struct LentTotals {
     pub accounts: Vec<(AccountId, u64)>,
 }
 
-/// The units of one rolling cap that a shard has ever lent and borrowed in merges.
+/// The units of one account that a shard has ever lent and borrowed in merges. Other than rolling caps have only `balance`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct MergeTotals {
+    /// The lent units minus the borrowed ones, as far as this replica has seen them.
+    pub(super) balance: i128,
     pub(super) lent: u64,
     pub(super) borrowed: u64,
     /// Units that lost replicas must have borrowed, because they have passed them on. Their merge may be repeated, so the
@@ -51,6 +53,7 @@ impl MergeTotals {
     }
 
     pub(super) fn add(&mut self, other: MergeTotals) {
+        self.balance += other.balance;
         self.lent += other.lent;
         self.borrowed += other.borrowed;
         self.owed += other.owed;

@@ -184,6 +184,35 @@ async fn a_corrected_line_does_not_overwrite_a_later_line_of_its_customer() {
 }
 
 #[tokio::test]
+async fn a_corrected_line_does_not_overwrite_a_later_line_under_another_id_of_its_person() {
+    for (first, second) in [("lead", "ann"), ("ann", "lead"), ("lead", "visitor:web:1")] {
+        let shop = Shop::start();
+        for id in ["lead", "visitor:web:1"] {
+            shop.node.client().post("/profiles/ann/merge", &json!({"from": id})).await.unwrap();
+        }
+        let text = format!("customerId,age\n{first},bad\nbob,1\n{second},30\n");
+
+        shop.import("profiles.csv --type age=number --rejected bad.csv", &text).unwrap();
+
+        assert_eq!(shop.read("bad.csv"), format!("customerId,age\n{first},bad\n{second},30\n"));
+    }
+}
+
+#[tokio::test]
+async fn a_csv_file_of_opt_outs_says_who_has_received_them() {
+    let shop = Shop::start();
+    let client = shop.node.client();
+    shop.import("opt-outs.csv", "customerId,givenTo,inheritedFrom\nlead,ann,\ncard,,ben\n").unwrap();
+
+    client.post("/profiles/ann/merge", &json!({"from": "lead"})).await.unwrap();
+    assert_eq!(shop.profile("ann").await["optOuts"], json!([]));
+
+    client.post("/profiles/ben/merge", &json!({"from": "card"})).await.unwrap();
+    client.call(reqwest::Method::DELETE, "/api/v1/profiles/card/alias", &Value::Null).await.unwrap();
+    assert_eq!(client.get("/profiles/card/preferences").await.unwrap()["optOuts"], json!([]));
+}
+
+#[tokio::test]
 async fn more_bad_lines_than_the_node_lists_are_all_rejected() {
     let shop = Shop::start();
     // The bad lines fill the first call, so ann's two lines are written by two calls.

@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::try_join_all;
+use futures_util::FutureExt;
+use proffer_cluster::client::in_batches;
 use proffer_cluster::types::error::Error;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{CustomerId, OptOut};
 use proffer_engine::limits::{CHANGE_PIECE_BYTES, ID_BYTES_MAX};
-use proffer_engine::profile::command::LeftBehind;
 use proffer_engine::profile::command::patch::ProfilePatch;
+use proffer_engine::profile::command::{LeftBehind, Sharing};
 use proffer_engine::profile::state::suppression::parse_hashed_id;
+use proffer_engine::value::Value;
 
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::rows;
-use crate::limits::MERGES_AT_ONCE;
 use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
 use crate::wire::opt_outs::parse_time;
@@ -84,34 +85,38 @@ pub(super) async fn write_opt_outs(
         }
     }
 
-    let mut of_merged_ids = Vec::new();
-    for (line, (customer, patch)) in lines.iter().zip(&mut patches) {
-        let listed = line.members().get("givenTo").and_then(|given_to| given_to.as_list()).unwrap_or_default();
-        let receivers = Vec::from_iter(listed.iter().filter_map(|id| id.as_text()).map(CustomerId::new));
-        if !receivers.is_empty() {
-            of_merged_ids.push(keep_given(ctx, (customer, receivers), patch));
-        }
+    // An alias passes an inherited opt-out on to its person, whose own line must come first because it says more.
+    for is_inherited in [false, true] {
+        let of_lines = lines.iter().map(sharing_of).zip(&mut patches);
+        let shared = of_lines
+            .filter(|(sharing, _)| *sharing != Sharing::default() && sharing.inherited_from.is_some() == is_inherited);
+        let writes = shared.map(|(sharing, (customer, patch))| keep_shared(ctx, (customer, sharing), patch).boxed());
+        in_batches(writes.collect()).await?;
     }
-    while !of_merged_ids.is_empty() {
-        try_join_all(of_merged_ids.split_off(of_merged_ids.len().saturating_sub(MERGES_AT_ONCE))).await?;
-    }
-    drop(of_merged_ids);
 
     let written = ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline).await;
     written.map(|_| skipped).map_err(|error| part_written(error, kind, lines))
 }
 
-/// Gives `id` the opt-outs of `patch` as ones that `receivers` have received from it, and removes them from the patch.
+/// Reads `givenTo` and `inheritedFrom` of a valid line.
+fn sharing_of(line: &Line) -> Sharing {
+    let members = line.members();
+    let listed = members.get("givenTo").and_then(Value::as_list).unwrap_or_default();
+    let given_to = listed.iter().filter_map(Value::as_text).map(CustomerId::new).collect();
+    Sharing { given_to, inherited_from: members.get("inheritedFrom").and_then(Value::as_text).map(CustomerId::new) }
+}
+
+/// Gives `id` the opt-outs of `patch` as ones that it shares with other customers, and removes them from the patch.
 /// If the shard refuses that, for example because `id` leads to another customer, they stay in the patch.
-async fn keep_given(
+async fn keep_shared(
     ctx: &RequestContext,
-    (id, receivers): (&CustomerId, Vec<CustomerId>),
+    (id, sharing): (&CustomerId, Sharing),
     patch: &mut ProfilePatch,
 ) -> Result<(), Error> {
     let mut left = LeftBehind::default();
     left.opt_outs.clone_from(&patch.opt_outs.add);
 
-    match ctx.handle().import_left_behind(ctx.tenant(), (id, receivers), left, ctx.deadline).await {
+    match ctx.handle().import_left_behind(ctx.tenant(), (id, sharing), left, ctx.deadline).await {
         Err(Error::Moved { .. } | Error::Invalid(_) | Error::QuotaExceeded(_)) => Ok(()),
         imported => imported.map(|()| patch.opt_outs.add.clear()),
     }

@@ -1,14 +1,15 @@
 //! The lines of an export that carry the orders which merged ids remember (docs/adr/0079).
 
-use futures_util::future::try_join_all;
+use futures_util::FutureExt;
+use proffer_cluster::client::in_batches;
 use proffer_cluster::requests::Found;
 use proffer_engine::calendar::iso;
 use proffer_engine::keys::CustomerId;
-use proffer_engine::profile::state::merges::MovedOrder;
+use proffer_engine::profile::state::merges::{Arrival, MovedOrder};
 
 use crate::context::request::RequestContext;
 use crate::handlers::customers::listing::exporter_id;
-use crate::limits::{MOVED_ORDERS_PER_LINE, PROFILES_READ_AT_ONCE};
+use crate::limits::MOVED_ORDERS_PER_LINE;
 use crate::problem::Problem;
 
 /// A line of an import of history: orders that were reported under an id, and that another customer has.
@@ -43,14 +44,11 @@ pub(super) async fn lines_of(ctx: &RequestContext, found: &Found) -> Result<Vec<
     let last_person = merges.away().map(|away| &away.into);
     let mut lines = lines_of_id(ctx, (&found.customer, last_person), merges.moved_orders());
 
-    let merged = Vec::from_iter(merges.joined().map(|arrival| &arrival.from));
-    for ids in merged.chunks(PROFILES_READ_AT_ONCE) {
-        let read = |id| ctx.handle().moved_orders(ctx.tenant(), (id, &found.customer), ctx.deadline);
-        let reads = Vec::from_iter(ids.iter().copied().map(read));
-        for (id, orders) in ids.iter().zip(try_join_all(reads).await?) {
-            lines.extend(lines_of_id(ctx, (id, Some(&found.customer)), &orders));
-        }
-    }
+    let reads = merges.joined().map(async |Arrival { from, .. }| {
+        let orders = ctx.handle().moved_orders(ctx.tenant(), (from, &found.customer), ctx.deadline).await?;
+        Ok(lines_of_id(ctx, (from, Some(&found.customer)), &orders))
+    });
+    lines.extend(in_batches(reads.map(FutureExt::boxed).collect()).await?.concat());
     Ok(lines)
 }
 

@@ -59,18 +59,19 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
 
     // A profile may store one opt-out under several keys of its entity.
     let mut listed = BTreeSet::new();
-    let items = opt_outs.iter().filter_map(|(customer, opt_out, given_to)| {
+    let items = opt_outs.iter().filter_map(|(customer, opt_out, sharing)| {
         let entry = describe_opt_out(*opt_out, &view.catalog);
         let is_absent = !is_named(&entry);
         let scope = entry.scope;
         let id = if is_absent { Some(view.catalog.id_of_scope(*opt_out)?) } else { entry.id };
 
-        listed.insert((&*customer.0, scope, id)).then(|| ExportedLine {
+        listed.insert((&*customer.0, scope, id, sharing.inherited_from.is_some())).then(|| ExportedLine {
             customer_id: customer.0.to_string(),
             scope: scope.to_owned(),
             id: id.map(str::to_owned),
             absent: is_absent.then_some(true),
-            given_to: given_to.iter().map(|person| person.0.to_string()).collect(),
+            given_to: sharing.given_to.iter().map(|person| person.0.to_string()).collect(),
+            inherited_from: sharing.inherited_from.as_ref().map(|person| person.0.to_string()),
             exported_from: tenant.0.to_string(),
             exported_at: exported_at.clone(),
         })

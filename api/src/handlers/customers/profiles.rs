@@ -285,6 +285,9 @@ pub async fn merge(ctx: Arc<RequestContext>) -> HandlerResult {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Profile<'a> {
     customer_id: &'a str,
+    /// The profile's aliases, and the other ids that were merged into it in the last 30 days. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    merged_ids: Vec<&'a str>,
     attributes: Values<'a>,
     segments: &'a [Arc<str>],
     rows: Rows<'a>,
@@ -390,8 +393,10 @@ fn describe(ctx: &RequestContext, Found { customer, profile, view }: Found) -> R
     let catalog = &*view.catalog;
     let profile = &profile.unwrap_or_default();
     let opt_outs = profile.interactions.as_ref().map_or(&[][..], |interactions| &interactions.opt_outs);
+    let merged = profile.interactions.iter().flat_map(|interactions| interactions.merges.joined());
     let described = Profile {
         customer_id: &customer.0,
+        merged_ids: merged.map(|arrival| &*arrival.from.0).collect(),
         attributes: Values(&profile.attributes),
         segments: &profile.segments,
         rows: rows(catalog, profile),

@@ -137,6 +137,82 @@ async fn an_order_that_a_merge_brings_to_a_proposition_takes_one_unit() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_outcome_that_found_no_unit_gets_the_one_that_its_proposition_has_reserved() {
+    let order = json!({"orderId": "1", "conversionValue": 30});
+    let cases =
+        [("conversion", order, 30), ("conversion", json!({"conversionValue": 30}), 30), ("impression", json!({}), 0)];
+    for (paid, details, revenue) in cases {
+        let shop = Shop::open().await;
+        let cap = json!({"scope": "global", "limit": 1, "per": "day", "countOn": paid, "enforcement": "strict"});
+        let budget = json!({"maxDailyBudget": 2, "costPerAction": 2});
+        let (limit, units, spend) = match paid {
+            "impression" => (json!({"budget": budget}), 2, 2),
+            _ => (json!({"caps": [cap]}), 1, 0),
+        };
+        shop.put("offers/a", limit).await;
+        await_account(&shop, "2026-06-01").await;
+        assert_eq!(names(&shop.recommend("ann").await), ["A"]);
+
+        shop.node.clock.advance(Duration::from_secs(1));
+        let answer = shop.report("respond", with(unnamed("old", paid), details.clone())).await;
+        assert_eq!(answer["overCap"], true, "{details}");
+        shop.post("profiles/ann/merge", json!({"from": "old"})).await;
+
+        assert_eq!(spent(&shop).await, units, "{details}");
+        assert_eq!(report(&shop, [&format!("{paid}s"), "spend", "revenue"]).await, [1, spend, revenue], "{details}");
+        assert_eq!(names(&shop.recommend("ann").await), NOTHING, "{details}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outcome_that_found_no_unit_gets_one_when_a_merge_shifts_the_other_outcomes() {
+    for (paid, has_order) in [("impression", false), ("conversion", false), ("conversion", true)] {
+        let shop = Shop::open().await;
+        let cap = json!({"scope": "global", "limit": 2, "per": "day", "countOn": paid, "enforcement": "strict"});
+        shop.put("offers/a", json!({"caps": [cap]})).await;
+        await_account(&shop, "2026-06-01").await;
+        let mut proposed = 0;
+        while proposed < 2 {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            proposed += names(&shop.recommend("ann").await).len();
+        }
+
+        for customer in ["old", "ann"] {
+            shop.node.clock.advance(Duration::from_secs(1));
+            let order = if has_order { json!({"orderId": customer}) } else { json!({}) };
+            shop.report("respond", with(unnamed(customer, paid), order)).await;
+        }
+        shop.post("profiles/ann/merge", json!({"from": "old"})).await;
+
+        assert_eq!(spent(&shop).await, 2, "{paid}, {has_order}");
+        assert_eq!(report(&shop, [&format!("{paid}s")]).await, [2], "{paid}, {has_order}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reservation_of_the_last_unit_follows_a_merge() {
+    for window in ["calendar", "rolling"] {
+        let shop = Shop::with_cap(json!({"scope": "global", "limit": 1, "per": "day", "window": window})).await;
+        let mut decision = shop.recommend("old").await;
+        while names(&decision).is_empty() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            decision = shop.recommend("old").await;
+        }
+
+        for (from, into) in [("old", "ann"), ("ann", "ben"), ("ben", "cy")] {
+            shop.post(&format!("profiles/{into}/merge"), json!({"from": from})).await;
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            assert_eq!(names(&shop.recommend(from).await), NOTHING, "{window}, {from}");
+            assert_eq!(names(&shop.recommend("dan").await), NOTHING, "{window}, {from}");
+        }
+
+        let answer = shop.show(&decision).await;
+        assert!(answer["late"] != true && answer["overCap"] != true, "{answer}");
+        assert_eq!(spent(&shop).await, 1);
+    }
+}
+
 /// The law "Waiting". Three propositions have reserved all that a limit allows, so no mix of outcomes and merges may free a unit.
 #[tokio::test(start_paused = true)]
 async fn a_strict_limit_counts_each_proposition_once_wherever_its_outcomes_move() {
@@ -146,8 +222,7 @@ async fn a_strict_limit_counts_each_proposition_once_wherever_its_outcomes_move(
         let shop = Shop::open().await;
         limit_to_four(&shop, seed % 3).await;
 
-        // A reservation of a global cap follows a merge only if the target's shard has a free unit.
-        let ids = if seed % 3 == 1 { ["ann", "ann"] } else { ["ann", "old"] };
+        let ids = ["ann", "old"];
         let mut decisions = Vec::new();
         for _ in 0..3 {
             shop.node.clock.advance(Duration::from_secs(1));
@@ -176,10 +251,13 @@ async fn a_strict_limit_counts_each_proposition_once_wherever_its_outcomes_move(
             shop.report("respond", outcome).await;
         }
 
-        // A returned unit reaches the shard through the ledger.
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        let counts = [&shop.recommend("ann").await["count"], &shop.recommend("ann").await["count"]].map(Value::clone);
-        assert_eq!(counts, [1, 0], "seed {seed}, merge at {merges_at}: {story:#?}");
+        // The free unit may be at another shard, which gives it up only after a decision has asked for it.
+        let mut proposed = 0;
+        for _ in 0..3 {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            proposed += names(&shop.recommend("ann").await).len();
+        }
+        assert_eq!(proposed, 1, "seed {seed}, merge at {merges_at}: {story:#?}");
     }
 }
 

@@ -5,8 +5,9 @@ use std::io::Read;
 use std::sync::Arc;
 
 use proffer_engine::catalog::Catalog;
-use proffer_engine::keys::{CustomerId, OptOut, TenantId};
+use proffer_engine::keys::{OptOut, TenantId};
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, Erasure, former_alias_digest};
+use proffer_engine::profile::command::Sharing;
 use proffer_engine::profile::slots::{Slot, SlotKey};
 use proffer_engine::profile::state::suppression::{ErasedOrder, parse_hashed_id};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
@@ -101,12 +102,12 @@ impl Replay<'_> {
             return;
         };
         for opt_out in opt_outs {
-            self.add_opt_out(id.clone(), *opt_out, &[], at);
+            self.add_opt_out(id.clone(), *opt_out, &Sharing::default(), at);
         }
     }
 
-    /// Adds an opt-out to an id, and to each profile that the id leads to, except the customers that it was `given_to`.
-    fn add_opt_out(&mut self, mut id: ProfileId, opt_out: OptOut, given_to: &[CustomerId], at: Timestamp) {
+    /// Adds an opt-out to an id, and to each profile that the id leads to, except the customers who have received it.
+    fn add_opt_out(&mut self, mut id: ProfileId, opt_out: OptOut, sharing: &Sharing, at: Timestamp) {
         let Some(tenant) = self.catalog.tenant(&id.tenant) else { return };
         for moves in 0..=MOVES_MAX {
             let slot = self.key.slot(&id.tenant, &id.customer.0);
@@ -116,7 +117,7 @@ impl Replay<'_> {
                 return;
             }
 
-            let Some(target) = state.replay_opt_out(id, (opt_out, given_to), at, tenant.quotas()) else { return };
+            let Some(target) = state.replay_opt_out(id, (opt_out, sharing), at, tenant.quotas()) else { return };
             id = target;
         }
     }
@@ -136,13 +137,13 @@ impl Replay<'_> {
                 continue;
             };
 
-            let ExportedOptOut { tenant, customer, exported_at, given_to, .. } = line;
+            let ExportedOptOut { tenant, customer, exported_at, sharing, .. } = line;
             let erased_since = last.after(exported_at, &tenant, &customer).map(|_| key.digest(&tenant, &customer.0));
             if let Some(digest) = parse_hashed_id(&customer.0).or(erased_since) {
                 self.suppress(&tenant, digest, &[opt_out], &[], exported_at);
                 self.counts.opt_outs_of_erased += 1;
             } else {
-                self.add_opt_out(ProfileId { tenant, customer }, opt_out, &given_to, exported_at);
+                self.add_opt_out(ProfileId { tenant, customer }, opt_out, &sharing, exported_at);
                 self.counts.opt_outs += 1;
             }
         }

@@ -7,7 +7,6 @@ use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::budget::loans::{LentTotals, Loan};
-use crate::budget::message::UnitKind;
 use crate::codec::encoded_len;
 use crate::keys::{CustomerId, OptOut, Symbol, TenantId};
 use crate::limits::{ALIAS_END_RETRY_MS, MERGED_MS, PROFILE_TRANSFER_BYTES};
@@ -287,7 +286,10 @@ impl<L: StateReader> Draft<'_, L> {
                 self.note_parent(&id, &mut profile, parent)
             }
             MergeStep::OptIn { .. } if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
-            MergeStep::OptIn { patch, kept } => profile.interactions.get_or_insert_default().lift(patch, kept),
+            MergeStep::OptIn { patch, kept, completes } => {
+                profile.interactions.get_or_insert_default().lift(patch, kept);
+                completes.iter().for_each(|call| self.complete_opt_in(&id, call));
+            }
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
             MergeStep::Receive(transfer) => self.receive(&mut profile, merge, transfer)?,
             MergeStep::Leave if is_sealed(&profile, merge.merge) => self.leave(&id, &mut profile),
@@ -316,8 +318,15 @@ impl<L: StateReader> Draft<'_, L> {
                 self.redirect(&id, &mut profile, from, into)
             }
             MergeStep::Remember { into, left } => self.remember(&id, &mut profile, into, left)?,
-            MergeStep::Import { receivers, left } => self.import_left_behind(&id, &mut profile, receivers, left)?,
-            MergeStep::Leave | MergeStep::Reopen | MergeStep::Redirect { .. } | MergeStep::NoteParent(_) => {}
+            MergeStep::Import { sharing, left } => self.import_left_behind(&id, &mut profile, sharing, left)?,
+            MergeStep::ForfeitLoans(sealed_by) if profile.away().is_some_and(|away| away.at <= *sealed_by) => {
+                profile.interactions.get_or_insert_default().merges.forfeit_loans()
+            }
+            MergeStep::Leave
+            | MergeStep::Reopen
+            | MergeStep::Redirect { .. }
+            | MergeStep::NoteParent(_)
+            | MergeStep::ForfeitLoans(_) => {}
         }
         self.store_profile(id, profile);
         Ok(())
@@ -518,20 +527,21 @@ impl<L: StateReader> Draft<'_, L> {
         let person = history.merges.away().map(|away| self.digest_of_person(&id.tenant, &away.into));
         let moved_orders = person.map(|person| history.moved_orders_after_leaving(person)).unwrap_or_default();
         let InteractionHistory { mut merges, opt_outs, .. } = *history;
-        for receiver in merges.noted_parents().to_vec().into_iter().chain(person) {
-            merges.note_given(&opt_outs, receiver);
-        }
+        let receivers = Vec::from_iter(merges.noted_parents().iter().copied().chain(person));
+        receivers.iter().for_each(|receiver| merges.note_given(&opt_outs, *receiver));
 
         let leaving = Leaving::Gone(until, opt_outs);
         let away = merges.away().map(|away| Away { merged_before: now, leaving, ..away.clone() });
 
         *profile = Profile { visitor: profile.visitor.take().filter(|_| is_device), ..Profile::default() };
-        profile.interactions.get_or_insert_default().merges.change(|known| {
+        let link = &mut profile.interactions.get_or_insert_default().merges;
+        link.change(|known| {
             known.away = away;
             known.ended_links = merges.ended_links().to_vec();
             known.moved_orders = moved_orders;
             known.given_opt_outs = merges.given_opt_outs().to_vec();
         });
+        receivers.into_iter().for_each(|receiver| link.drop_inherited(receiver));
     }
 
     /// Removes a link to a person who is being erased. The id keeps its own opt-outs, and its data from after the link.
@@ -562,6 +572,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let merges = &mut profile.interactions.get_or_insert_default().merges;
+        merges.drop_inherited(person);
         // A customer's id counts as one of the target's for as long as it is an alias.
         if from.is_visitor() {
             merges.pass_given(self.digest_of_person(&id.tenant, from), person);
@@ -658,27 +669,15 @@ impl<L: StateReader> Draft<'_, L> {
         });
     }
 
-    /// Lends the units of a profile's holds, and those of its orders that are inside a rolling window. Releases its other
-    /// reservations of global caps. Either `Receive` or `Reopen` follows, and books the borrower's side.
+    /// Lends the units that a profile has reserved, and those of its orders that are inside a rolling window.
+    /// Either `Receive` or `Reopen` follows, and books the borrower's side.
     fn give_up_units(&mut self, history: &mut InteractionHistory) -> SealedUnits {
         let held = history.reservations.take(|held| matches!(held.account, TakeAccount::Global { .. }));
-        let mut loans = Vec::new();
-        for unit in &held {
-            if self.is_for_redemptions(unit.account) {
-                loans.extend(self.lend(unit.account, None));
-            } else {
-                self.give_back(unit.account);
-            }
-        }
+        let mut loans = Vec::from_iter(held.iter().filter_map(|unit| self.lend(unit.account, None)));
 
         let spent = history.orders.iter().flat_map(|order| order.units).filter(|unit| unit.state == UnitState::Taken);
         loans.extend(spent.filter_map(|unit| self.lend(unit.account, Some(unit.at))));
         SealedUnits { held, loans }
-    }
-
-    fn is_for_redemptions(&mut self, unit: TakeAccount) -> bool {
-        let TakeAccount::Global { account, .. } = unit else { return false };
-        self.account(account).is_some_and(|account| account.kind() == UnitKind::Redemption)
     }
 
     fn lend(&mut self, unit: TakeAccount, spent_at: Option<Timestamp>) -> Option<Loan> {
@@ -697,7 +696,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         self.reserve_again(profile, &units.held);
 
-        // A hold or a window may have ended during the merge.
+        // A reservation or a window may have ended during the merge.
         let now = self.now();
         for loan in &units.loans {
             if let Some(borrower) = self.account(loan.account) {
@@ -706,19 +705,15 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Renews the reservations of a sealed profile. One counts as expired if this shard has no free unit for it.
+    /// Renews the reservations of a sealed profile. One counts as expired if a forced recovery has dropped its loan.
     fn reserve_again(&mut self, profile: &mut Profile, held: &[Reservation]) {
         for unit in held {
             let TakeAccount::Global { account, amount } = unit.account else { continue };
             let now = self.now();
             let can_hold = profile.interactions.as_ref().is_none_or(|interactions| interactions.can_hold());
             let is_wanted = now < unit.expires_at && can_hold;
-            let is_hold = self.is_for_redemptions(unit.account);
             let account = self.account(account).filter(|_| is_wanted);
-            let is_taken =
-                account.is_some_and(
-                    |account| if is_hold { account.resume_hold(amount) } else { account.reserve(amount, now) },
-                );
+            let is_taken = account.is_some_and(|account| account.resume_reservation(amount));
 
             let interactions = profile.interactions.get_or_insert_default();
             if is_taken {

@@ -5,8 +5,8 @@ use bincode::{Decode, Encode};
 use crate::keys::{CustomerId, OptOut, TenantId};
 use crate::model::settings::quotas::Quotas;
 use crate::profile::apply::draft::Draft;
-use crate::profile::command::ShardOp;
 use crate::profile::command::trust::Caller;
+use crate::profile::command::{ShardOp, Sharing};
 use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
 use crate::profile::state::merges::{Away, Leaving, Merges, unlink};
@@ -23,8 +23,8 @@ pub struct StoredOptOut {
     pub customer: CustomerId,
     /// The scope of the opt-out.
     pub opt_out: OptOut,
-    /// The keyed hashes of the customers who have received the opt-out from the id. They may have lifted it since.
-    pub receivers: Vec<u64>,
+    /// The keyed hashes of the customers with whom the id shares the opt-out.
+    pub sharing: Sharing<u64>,
 }
 
 impl Profile {
@@ -53,14 +53,16 @@ impl ShardState {
 
             let mut stored = Vec::new();
             for &opt_out in entry.profile.own_opt_outs() {
-                let mut receivers = merges.map(|merges| merges.receivers_of(opt_out)).unwrap_or_default();
-                receivers.extend(person.filter(|person| !receivers.contains(person)));
-                stored.push(StoredOptOut { customer: customer.clone(), opt_out, receivers });
+                let mut sharing = merges.map(|merges| merges.sharing_of(opt_out)).unwrap_or_default();
+                sharing.given_to.extend(person.filter(|person| !sharing.given_to.contains(person)));
+                stored.push(StoredOptOut { customer: customer.clone(), opt_out, sharing });
             }
 
             // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
             for alias in entry.profile.aliases() {
-                let of_alias = |&opt_out| StoredOptOut { customer: alias.clone(), opt_out, receivers: Vec::new() };
+                let inherited_from = Some(self.share.key.digest(tenant, &customer.0));
+                let sharing = Sharing { given_to: Vec::new(), inherited_from };
+                let of_alias = |&opt_out| StoredOptOut { customer: alias.clone(), opt_out, sharing: sharing.clone() };
                 stored.extend(entry.profile.own_opt_outs().iter().map(of_alias));
             }
             stored
@@ -135,14 +137,14 @@ impl ShardState {
     }
 
     /// Adds an opt-out to `id`, without following aliases or checking quotas. Call this only before replicas start.
-    /// Returns the profile that `id` is an alias of or is being merged into, which needs the opt-out too, unless it is
-    /// among `given_to`, the customers who have received the opt-out from `id`.
+    /// Returns the profile that `id` is an alias of or is being merged into, which needs the opt-out too, unless it has
+    /// received the opt-out from `id`. An alias passes an inherited opt-out on, and does not keep it.
     ///
     /// `exported_at` is recorded as a visit, because an export file does not have the time of the last visit.
     pub fn replay_opt_out(
         &mut self,
         id: ProfileId,
-        (opt_out, given_to): (OptOut, &[CustomerId]),
+        (opt_out, sharing): (OptOut, &Sharing),
         exported_at: Timestamp,
         quotas: &Quotas,
     ) -> Option<ProfileId> {
@@ -154,13 +156,13 @@ impl ShardState {
             unlink(&mut profile, now);
         }
         let away = profile.away().filter(|away| !matches!(away.leaving, Leaving::Unlinked { .. }));
-        let away = away.filter(|away| !given_to.contains(&away.into));
+        let away = away.filter(|away| !sharing.given_to.contains(&away.into));
+        let passes_on = away.is_some_and(|away| matches!(away.leaving, Leaving::Gone(..)));
         let target = away.map(|away| ProfileId { tenant: id.tenant.clone(), customer: away.into.clone() });
 
-        let history = profile.interactions.get_or_insert_default();
-        history.bar(opt_out);
-        for person in given_to {
-            history.merges.note_given(&[opt_out], draft.digest_of_person(&id.tenant, person));
+        if sharing.inherited_from.is_none() || !passes_on && !profile.own_opt_outs().contains(&opt_out) {
+            let sharing = draft.digests_of_sharing(&id, sharing);
+            profile.interactions.get_or_insert_default().bar_shared(opt_out, &sharing);
         }
         draft.store_profile(id, profile);
         let caller = Caller { idle_seconds: quotas.visitor_idle_seconds, ..Caller::default() };

@@ -14,6 +14,8 @@ use crate::profile::apply::{Refusal, Responded};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{DecisionId, Forward, Idempotency};
 use crate::profile::slots::Slot;
+use crate::profile::state::Profile;
+use crate::profile::state::merges::Away;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::shard::ShardState;
@@ -25,6 +27,8 @@ const FLAG_BITS: u32 = 4;
 const BUCKETS_MIN: i64 = 16;
 /// The tag of a forwarded key that no slot has an answer for.
 const NO_SLOT: u16 = u16::MAX;
+/// Set in the tag of a forwarded opt-in once the named alias has lifted its own opt-outs too.
+const COMPLETED: u16 = 1 << Slot::BITS;
 
 impl Idempotency {
     /// Returns the key of a call under the id `named`, for the profile `target`. Only the slot of its digest changes.
@@ -63,6 +67,11 @@ fn answer_in(tag: u16, call: &Idempotency) -> Result<Responded, Refusal> {
         over_cap: tag & 4 != 0,
         exceeds_order: tag & 8 != 0,
     })
+}
+
+/// Returns the slot in the tag of a forwarded key.
+fn slot_in(tag: u16) -> Option<Slot> {
+    (tag != NO_SLOT).then_some(Slot(tag & !COMPLETED))
 }
 
 fn body_bits(call: &Idempotency) -> u16 {
@@ -115,7 +124,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let forwarded = self.find_key(&id.tenant, kind, self.forward_digest(id, call));
-        let Some(slot) = forwarded.filter(|tag| *tag != NO_SLOT).map(Slot) else { return Ok(None) };
+        let Some(slot) = forwarded.and_then(slot_in) else { return Ok(None) };
         match self.reader().profile(id).map(|profile| profile.check_active(self.now())) {
             Some(Err(Refusal::Moved { into })) if self.slot_of(&id.tenant, &into) == slot => Ok(None),
             Some(_) | None => Err(Refusal::Forwarded { slot }),
@@ -137,9 +146,31 @@ impl<L: StateReader> Draft<'_, L> {
         let tag = slot.map_or(NO_SLOT, |slot| slot.0);
 
         // A retry must need no room.
-        if self.find_key(&id.tenant, call.kind, digest) != Some(tag) {
+        if self.find_key(&id.tenant, call.kind, digest).map(slot_in) != Some(slot) {
             let until = bucket_end(call.idempotency.until, self.now());
             self.keep_key(&id.tenant, call.kind, KeyEntry { digest, tag, until });
+        }
+    }
+
+    /// Returns the tag of an opt-in that was forwarded from the alias `id`, if the alias has not lifted its own opt-outs yet.
+    fn incomplete_opt_in(&self, id: &ProfileId, call: &Idempotency) -> Option<u16> {
+        self.find_key(&id.tenant, KeyKind::Event, self.forward_digest(id, call)).filter(|tag| tag & COMPLETED == 0)
+    }
+
+    /// Returns true if an alias has ended before a forwarded opt-in lifted its own opt-outs. The retry must then reach the
+    /// profile that has them now. An alias that has only followed its person into a further merge still has them itself.
+    pub(crate) fn must_repeat_opt_in(&self, id: &ProfileId, call: &Idempotency) -> bool {
+        let profile = self.reader().profile(id);
+        let is_redirected = profile.as_deref().and_then(Profile::away).is_some_and(Away::is_redirected);
+        !id.customer.is_visitor() && !is_redirected && self.incomplete_opt_in(id, call).is_some()
+    }
+
+    /// Notes that the alias `id` has lifted its own opt-outs for a forwarded opt-in.
+    pub(crate) fn complete_opt_in(&mut self, id: &ProfileId, call: &Idempotency) {
+        if let Some(tag) = self.incomplete_opt_in(id, call) {
+            let until = bucket_end(call.until, self.now());
+            let entry = KeyEntry { digest: self.forward_digest(id, call), tag: tag | COMPLETED, until };
+            self.keep_key(&id.tenant, KeyKind::Event, entry);
         }
     }
 

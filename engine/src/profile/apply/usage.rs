@@ -135,6 +135,7 @@ impl ShardOp {
                 | MergeStep::NoteParent(_)
                 | MergeStep::NoteReturn(_)
                 | MergeStep::OptIn { .. }
+                | MergeStep::ForfeitLoans(_)
                 | MergeStep::Unlink => None,
             },
             ShardOp::ListErasure { tenant, .. } => Some((tenant, Priority::Traffic)),

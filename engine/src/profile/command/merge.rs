@@ -110,14 +110,47 @@ pub enum MergeStep {
         patch: SetPatch<OptOut>,
         /// The opt-outs that stay, because the person has them now. So a late retry undoes no later opt-out.
         kept: Vec<OptOut>,
+        /// The call's key, in the last step, which goes to the named alias. Until then, a retry is not a repeat.
+        completes: Option<Idempotency>,
     },
     /// At any id: add what the id remembered in the tenant that it was exported from. What it knows already stays as it is.
     Import {
-        /// The customers who have received the opt-outs. The first has the orders.
-        receivers: Vec<CustomerId>,
+        /// The customers with whom the id shares the opt-outs. The first receiver has the orders.
+        sharing: Sharing,
         /// The opt-outs and orders.
         left: LeftBehind,
     },
+    /// At a source that was sealed by this time: leave its lent units spent, because the target's shard was recovered by
+    /// force, and its lost replicas may have used them.
+    ForfeitLoans(Timestamp),
+}
+
+/// The customers with whom an id shares an exported opt-out: as their ids, or as keyed hashes.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Sharing<Id = CustomerId> {
+    /// The customers who have received the opt-out from the id. They may have lifted it since.
+    pub given_to: Vec<Id>,
+    /// The customer who has made the opt-out, if the id has it only as that customer's alias.
+    pub inherited_from: Option<Id>,
+}
+
+impl<Id> Default for Sharing<Id> {
+    fn default() -> Self {
+        Sharing { given_to: Vec::new(), inherited_from: None }
+    }
+}
+
+impl<Id> Sharing<Id> {
+    /// Returns the receivers, and then the customer who has made the opt-out.
+    pub fn customers(&self) -> impl Iterator<Item = &Id> {
+        self.given_to.iter().chain(&self.inherited_from)
+    }
+
+    /// Converts the customers, and drops those for whom `convert` returns `None`.
+    pub fn filter_map<Other>(&self, convert: impl Fn(&Id) -> Option<Other>) -> Sharing<Other> {
+        let given_to = self.given_to.iter().filter_map(&convert).collect();
+        Sharing { given_to, inherited_from: self.inherited_from.as_ref().and_then(convert) }
+    }
 }
 
 /// The parts of a call under a merged id that must still hold for that id after its link has ended.
@@ -145,7 +178,9 @@ impl LeftBehind {
 
     /// Returns what a merged profile brings to the customer whose id has the keyed hash `person`.
     pub fn of_merged(history: &InteractionHistory, person: u64) -> Self {
-        LeftBehind { opt_outs: history.opt_outs_for(&[person]), orders: history.moving_orders().collect() }
+        let mut opt_outs = history.opt_outs_for(&[person]);
+        opt_outs.retain(|opt_out| !history.merges.is_inherited(*opt_out));
+        LeftBehind { opt_outs, orders: history.moving_orders().collect() }
     }
 
     /// Returns the same without its orders.

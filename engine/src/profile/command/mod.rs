@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-pub use self::merge::{Forward, LeftBehind, Merge, MergeStep, ProfileTransfer};
+pub use self::merge::{Forward, LeftBehind, Merge, MergeStep, ProfileTransfer, Sharing};
 use crate::budget::message::{AccountId, EscrowMessage};
 use crate::codec::decoded_size;
 use crate::keys::{

@@ -7,16 +7,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::keys::{CustomerId, TenantId};
+use crate::keys::{CustomerId, OptOut, TenantId};
 use crate::limits::{ERASED_ORDERS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MERGED_MS, ORDERS_PER_PROFILE};
 use crate::profile::apply::Refusal;
 use crate::profile::apply::draft::Draft;
-use crate::profile::command::LeftBehind;
 use crate::profile::command::trust::Trust;
+use crate::profile::command::{LeftBehind, Sharing};
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::facts::Order;
 use crate::profile::slots::SlotKey;
-use crate::profile::state::merges::{Away, Merges, MovedOrder};
+use crate::profile::state::merges::{Away, Leaving, Merges, MovedOrder};
 use crate::profile::state::suppression::{ErasedOrder, Heirs};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -51,6 +51,15 @@ impl Profile {
 impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn digest_of_person(&self, tenant: &TenantId, person: &CustomerId) -> u64 {
         self.reader().share().key.digest(tenant, &person.0)
+    }
+
+    /// Returns the keyed hashes of the customers in `sharing`. An id inherits nothing from itself, nor does a visitor.
+    pub(crate) fn digests_of_sharing(&self, id: &ProfileId, sharing: &Sharing) -> Sharing<u64> {
+        let mut digests = sharing.filter_map(|person| Some(self.digest_of_person(&id.tenant, person)));
+        if id.customer.is_visitor() || sharing.inherited_from.as_ref() == Some(&id.customer) {
+            digests.inherited_from = None;
+        }
+        digests
     }
 
     /// Like [`Profile::check_order_is_own`], for a live call. Only a server may reach the id's earlier user.
@@ -118,47 +127,55 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(())
     }
 
-    /// Adds the opt-outs and orders that the id has passed to `receivers` in another tenant, unless it has them.
+    /// Adds the opt-outs and orders that the id has shared with other customers in another tenant, unless it has them.
     ///
     /// # Errors
-    /// There are opt-outs and the id leads to another customer, or the id would have too many orders or opt-outs.
+    /// There are opt-outs and the id leads to a customer who has not received them, or the id would have too many orders
+    /// or opt-outs.
     pub(crate) fn import_left_behind(
         &self,
         id: &ProfileId,
         profile: &mut Profile,
-        receivers: &[CustomerId],
+        sharing: &Sharing,
         left: &LeftBehind,
     ) -> Result<(), Refusal> {
+        let is_own = sharing.inherited_from.is_none();
         let state = profile.check_active(self.now());
-        let is_of_last_link = matches!(&state, Err(Refusal::Moved { into }) if receivers.contains(into));
+        let is_of_last_link = matches!(&state, Err(Refusal::Moved { into }) if sharing.given_to.contains(into));
         match state {
             Err(Refusal::Moved { .. }) if is_of_last_link || left.opt_outs.is_empty() => {}
             state => state?,
         }
 
         // An opt-out that the id has may be newer than the export, and then the person has not received it.
-        let own = profile.own_opt_outs();
-        let opt_outs = Vec::from_iter(left.opt_outs.iter().copied().filter(|opt_out| !own.contains(opt_out)));
-        if own.len() + opt_outs.len() > INTERACTIONS_PER_PROFILE {
-            return Err(Refusal::ProfileTooLarge);
-        }
+        let is_inherited = |opt_out| profile.merges().is_some_and(|merges| merges.is_inherited(opt_out));
+        let is_new = |opt_out: &OptOut| !profile.own_opt_outs().contains(opt_out) || is_own && is_inherited(*opt_out);
+        let opt_outs = Vec::from_iter(left.opt_outs.iter().copied().filter(is_new));
 
-        let receivers = Vec::from_iter(receivers.iter().map(|person| self.digest_of_person(&id.tenant, person)));
+        let sharing = self.digests_of_sharing(id, sharing);
         let history = profile.interactions.get_or_insert_default();
-        opt_outs.iter().for_each(|opt_out| history.bar(*opt_out));
-        receivers.iter().for_each(|person| history.merges.note_given(&opt_outs, *person));
+        opt_outs.iter().for_each(|opt_out| history.bar_shared(*opt_out, &sharing));
 
         if !history.merges.has_room_for_orders(left.orders.iter().map(|(hash, _)| *hash), ERASED_ORDERS_PER_PROFILE) {
             return Err(OrderError::TooManyMoved.into());
         }
-        let person = receivers.first().copied().unwrap_or(NO_PERSON);
+        let person = sharing.given_to.first().copied().unwrap_or(NO_PERSON);
         let orders = left.orders.iter().map(|&(hash, until)| MovedOrder { hash, until, person, is_of_last_link });
         history.merges.add_moved_orders(orders);
+
+        if profile.own_opt_outs().len() > INTERACTIONS_PER_PROFILE {
+            return Err(Refusal::ProfileTooLarge);
+        }
         Ok(())
     }
 }
 
 impl Away {
+    /// Returns true if the link has followed its target into a further merge, and has not ended.
+    pub(crate) fn is_redirected(&self) -> bool {
+        matches!(self.leaving, Leaving::Gone(..)) && self.at > self.merged_before
+    }
+
     /// Returns true if the target still lists this link after its end, and so has told the id of each further merge.
     fn is_listed(&self, now: Timestamp) -> bool {
         now < self.merged_before.plus_ms(MERGED_MS)

@@ -514,7 +514,8 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let merge = |step| ShardOp::Merge(Box::new(merge(step)));
     let expect = MergeStep::Expect { from: bob.clone(), through: None };
     let seal = MergeStep::Seal { into: bob };
-    let steps: [(MergeStep, &[u8]); 16] = [
+    let sharing = Sharing { given_to: vec![CustomerId::new("cy")], inherited_from: None };
+    let steps: [(MergeStep, &[u8]); 17] = [
         (expect.clone(), b"\0\x03bob\0"),
         (seal.clone(), b"\x01\x03bob"),
         (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
@@ -529,8 +530,9 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         (MergeStep::NoteGiven { person: ann.clone(), opt_outs: Vec::new() }, b"\x0c\x03ann\0"),
         (MergeStep::NoteReturn(Some(CustomerId::new("cy"))), b"\x0d\x01\x02cy"),
         (MergeStep::NoteParent(CustomerId::new("cy")), b"\x0e\x02cy"),
-        (MergeStep::OptIn { patch: Default::default(), kept: Vec::new() }, b"\x0f\0\0\0\0"),
-        (MergeStep::Import { receivers: vec![CustomerId::new("cy")], left: Default::default() }, b"\x10\x01\x02cy\0\0"),
+        (MergeStep::OptIn { patch: Default::default(), kept: Vec::new(), completes: None }, b"\x0f\0\0\0\0\0"),
+        (MergeStep::Import { sharing, left: Default::default() }, b"\x10\x01\x02cy\0\0\0"),
+        (MergeStep::ForfeitLoans(Timestamp(1)), b"\x11\x02"),
     ];
     for (step, bytes) in steps {
         let bytes = [b"\x0d\x04acme\x03ann\x07", bytes].concat();

@@ -114,6 +114,10 @@ impl Tenant {
                 Declared { is_required: true, ..Declared::fixed(&["optedOut"], Type::Boolean) }
             }
             (Kind::OptOuts, "absent") => Declared::fixed(&["absent"], Type::Boolean),
+            (Kind::OptOuts, "givento") => {
+                Declared { items: Some(Type::Text), ..Declared::fixed(&["givenTo"], Type::List) }
+            }
+            (Kind::OptOuts, "inheritedfrom") => Declared::fixed(&["inheritedFrom"], Type::Text),
             (Kind::OptOuts, "exportedat") => Declared::fixed(&["exportedAt"], Type::Text),
             (Kind::OptOuts, "exportedfrom") => Declared::fixed(&["exportedFrom"], Type::Text),
             (Kind::OptOuts, _) => return Err(unknown("customerId, scope, id, optedOut")),

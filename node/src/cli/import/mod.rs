@@ -121,7 +121,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     );
 
     if let Some(path) = rejected {
-        keep_rejected(path, &sources[0], &parts, &upload)?;
+        keep_rejected(&client, path, (&sources[0], &parts), &upload).await?;
     } else {
         let hint = if sources.len() == 1 {
             " (correct the lines above, or add --rejected FILE to import only the valid lines)"
@@ -148,7 +148,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
         let path = rejected.with_context(|| {
             format!("{}; all other lines were written, so correct the lines above and import them again", upload.faults)
         })?;
-        keep_rejected(path, &sources[0], &parts, &upload)?;
+        keep_rejected(&client, path, (&sources[0], &parts), &upload).await?;
     }
 
     ensure!(
@@ -227,8 +227,15 @@ async fn read<'a>(
     Ok(input.parts)
 }
 
-fn keep_rejected(path: &Path, source: &Source, parts: &[FilePart], upload: &Upload) -> anyhow::Result<()> {
-    rejected::write(path, source, parts, &upload.faults).with_context(|| format!("cannot write {}", path.display()))?;
+async fn keep_rejected(
+    client: &Client,
+    path: &Path,
+    (source, parts): (&Source, &[FilePart<'_>]),
+    upload: &Upload<'_>,
+) -> anyhow::Result<()> {
+    rejected::write(client, path, (source, parts), &upload.faults)
+        .await
+        .with_context(|| format!("cannot write {}", path.display()))?;
     let remedy = if upload.faults.lines() > 0 { "; correct them there, and import that file" } else { "" };
     eprintln!("{source}: {} lines rejected and kept in {}{remedy}", upload.faults.lines(), path.display());
     Ok(())

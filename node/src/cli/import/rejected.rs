@@ -1,24 +1,40 @@
 //! The file of `--rejected`: the bad lines as they were written, ready to be corrected and imported.
 //!
-//! A customer's later profile lines follow a bad one there. Otherwise the corrected line would overwrite them.
+//! A person's later profile lines follow a bad one there, under any of their ids. Otherwise the corrected line would overwrite them.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use hyper::StatusCode;
+use proffer_api::limits::CUSTOMER_ID_BYTES_MAX;
+use serde::Deserialize;
 
+use super::call::retry;
 use super::faults::Faults;
-use super::guard;
 use super::kind::Kind;
 use super::source::{Format, Source};
+use super::{guard, segment};
 use crate::cli::import::source::input::{Content, FilePart};
 use crate::cli::import::source::records::{Header, Records};
+use crate::client::{Client, has_status, typed};
 
 const ACTIVITY: &str = "copying the bad lines of";
+const READS_AT_ONCE: usize = 16;
+
+/// The ids of a stored profile.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Person {
+    customer_id: String,
+    #[serde(default)]
+    merged_ids: Vec<String>,
+}
 
 pub(super) fn check_path(path: &Path, sources: &[Source]) -> anyhow::Result<()> {
     let [source] = sources else { bail!("--rejected works with only one input file; import the files one by one") };
@@ -29,27 +45,68 @@ pub(super) fn check_path(path: &Path, sources: &[Source]) -> anyhow::Result<()> 
 }
 
 /// Writes the rejected lines. Writes the file even if no line was rejected, to clear an earlier run's lines.
-pub(super) fn write(path: &Path, source: &Source, parts: &[FilePart], faults: &Faults) -> anyhow::Result<()> {
+pub(super) async fn write(
+    client: &Client,
+    path: &Path,
+    (source, parts): (&Source, &[FilePart<'_>]),
+    faults: &Faults,
+) -> anyhow::Result<()> {
+    let mut trial = Selection::default();
+    if parts.iter().enumerate().any(|(index, part)| part.kind == Kind::Profiles && faults.has_any(index)) {
+        copy(source, parts, faults, &mut trial, &mut io::sink())?;
+    }
+    let persons = persons_of(client, trial.with_copied_line)
+        .await
+        .context("cannot read the merged ids of the rejected customers")?;
+    let mut selection = Selection { persons, ..Selection::default() };
+
     let mut file = BufWriter::new(File::create(path)?);
     if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz")) {
         let mut packed = GzEncoder::new(&mut file, Compression::default());
-        copy(source, parts, faults, &mut packed)?;
+        copy(source, parts, faults, &mut selection, &mut packed)?;
         packed.finish()?;
     } else {
-        copy(source, parts, faults, &mut file)?;
+        copy(source, parts, faults, &mut selection, &mut file)?;
     }
     Ok(file.flush()?)
+}
+
+/// Returns the merged ids of the profiles that `ids` lead to, each with the id of its profile.
+async fn persons_of(client: &Client, ids: HashSet<String>) -> anyhow::Result<HashMap<String, String>> {
+    let read = async |id: String| {
+        let path = format!("/profiles/{}", segment(&id));
+        // A bad line may name an unknown customer, or have a text that is no id.
+        let refusals = [StatusCode::NOT_FOUND, StatusCode::BAD_REQUEST];
+        match retry(|| client.get(&path)).await {
+            Err(error) if refusals.iter().any(|status| has_status(&error, *status)) => Ok(None),
+            profile => typed::<Person>(&profile?).map(Some),
+        }
+    };
+    let ids = ids.into_iter().filter(|id| (1..=CUSTOMER_ID_BYTES_MAX).contains(&id.len()));
+    let mut reads = stream::iter(ids).map(read).buffer_unordered(READS_AT_ONCE);
+
+    let mut persons = HashMap::new();
+    while let Some(found) = reads.try_next().await? {
+        let Some(Person { customer_id, merged_ids }) = found else { continue };
+        persons.extend(merged_ids.into_iter().map(|id| (id, customer_id.clone())));
+    }
+    Ok(persons)
 }
 
 /// Selects the lines to copy, in the order of the file.
 #[derive(Default)]
 struct Selection {
+    /// The customer that each merged id leads to.
+    persons: HashMap<String, String>,
     with_copied_line: HashSet<String>,
 }
 
 impl Selection {
     /// `ids` has the line's customer. For a damaged line, it has each text that may be meant as the customer.
-    fn has(&mut self, is_bad: bool, ids: Vec<String>) -> bool {
+    fn has(&mut self, is_bad: bool, mut ids: Vec<String>) -> bool {
+        let persons = Vec::from_iter(ids.iter().filter_map(|id| self.persons.get(id).cloned()));
+        ids.extend(persons);
+
         let is_later = ids.iter().any(|id| self.with_copied_line.contains(id));
         if is_bad || is_later {
             self.with_copied_line.extend(ids);
@@ -79,7 +136,13 @@ fn ids_in_json(json: &[u8]) -> Vec<String> {
     text.split("customerId").skip(1).flat_map(id_after).collect()
 }
 
-fn copy(source: &Source, parts: &[FilePart], faults: &Faults, out: &mut dyn Write) -> anyhow::Result<()> {
+fn copy(
+    source: &Source,
+    parts: &[FilePart],
+    faults: &Faults,
+    selection: &mut Selection,
+    out: &mut dyn Write,
+) -> anyhow::Result<()> {
     if source.encoding.is_some() {
         // The copy is UTF-8. The mark tells that to spreadsheets, and overrules `--encoding`.
         out.write_all("\u{feff}".as_bytes())?;
@@ -87,7 +150,6 @@ fn copy(source: &Source, parts: &[FilePart], faults: &Faults, out: &mut dyn Writ
 
     let mut by_kind = BTreeMap::new();
     for (index, part) in parts.iter().enumerate() {
-        let mut selection = Selection::default();
         let ids_in = |json: &[u8]| if part.kind == Kind::Profiles { ids_in_json(json) } else { Vec::new() };
 
         match &part.content {

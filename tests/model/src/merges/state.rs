@@ -321,6 +321,7 @@ impl Merges {
             | MergeStep::NoteReturn(_)
             | MergeStep::Import { .. }
             | MergeStep::OptIn { .. }
+            | MergeStep::ForfeitLoans(_)
             | MergeStep::Unlink => {}
         }
     }

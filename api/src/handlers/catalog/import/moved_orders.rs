@@ -4,7 +4,7 @@ use proffer_cluster::requests::Call;
 use proffer_cluster::types::error::Error;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::CustomerId;
-use proffer_engine::profile::command::LeftBehind;
+use proffer_engine::profile::command::{LeftBehind, Sharing};
 use proffer_engine::time::Timestamp;
 
 use crate::context::request::RequestContext;
@@ -54,7 +54,7 @@ impl MovedOrders {
             return Ok(());
         }
 
-        let holder = Vec::from_iter(self.holder.clone());
+        let holder = Sharing { given_to: Vec::from_iter(self.holder.clone()), inherited_from: None };
         let latest = ctx.now().plus_ms(ctx.view.catalog.quotas().history_ms());
         let left = LeftBehind::of_orders(self.orders.iter().map(|&(hash, until)| (hash, until.min(latest))).collect());
 

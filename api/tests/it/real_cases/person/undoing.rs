@@ -181,6 +181,41 @@ async fn a_retried_opt_in_under_an_alias_does_not_lift_its_later_opt_out() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_retry_completes_an_opt_in_that_was_interrupted_before_its_alias_ended() {
+    let opt_in = json!({"optIn": [{"scope": "all"}]});
+    for (ended, writes) in ["lead", "ann"].into_iter().flat_map(|id| (0..8).map(move |writes| (id, writes))) {
+        let shop = after_wrong_merge("lead", true).await;
+        opt_out(&shop, "lead").await;
+
+        tokio::select! {
+            biased;
+            () = write_elsewhere(&shop, writes) => {}
+            _ = keyed(&shop, "PATCH", "profiles/lead/preferences", &opt_in) => {}
+        }
+        delete(&shop, &format!("{ended}/alias")).await;
+        keyed(&shop, "PATCH", "profiles/lead/preferences", &opt_in).await;
+
+        assert!(!is_out(&shop, "lead").await, "{ended}, after {writes} writes");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_of_a_completed_opt_in_lifts_nothing_after_its_alias_has_ended() {
+    let shop = Shop::open().await;
+    link(&shop, "lead", "ann").await;
+    let opt_in = json!({"optIn": [{"scope": "all"}]});
+
+    for _ in 0..2 {
+        keyed(&shop, "PATCH", "profiles/lead/preferences", &opt_in).await;
+    }
+    delete(&shop, "lead/alias").await;
+    opt_out(&shop, "lead").await;
+    keyed(&shop, "PATCH", "profiles/lead/preferences", &opt_in).await;
+
+    assert!(is_out(&shop, "lead").await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn ending_an_alias_takes_back_the_ids_that_came_with_it() {
     let shop = Shop::open().await;
     shop.put("profiles/ben", json!({"attributes": {"city": "Bonn"}})).await;
@@ -309,12 +344,17 @@ async fn a_wrong_merge_does_not_pass_an_opt_in_on() {
     assert!(is_out(&shop, "ben").await);
 }
 
+/// Takes as long as this many writes do.
+async fn write_elsewhere(shop: &Shop, writes: usize) {
+    for _ in 0..writes {
+        opt_out(shop, "cy").await;
+    }
+}
+
 /// Ends Ann's alias, and makes `call` meanwhile, after this many other writes.
 async fn during_repair(shop: &Shop, writes: usize, call: impl Future<Output = ()>) {
     let delayed = async {
-        for _ in 0..writes {
-            opt_out(shop, "cy").await;
-        }
+        write_elsewhere(shop, writes).await;
         call.await;
     };
     tokio::join!(delete(shop, "ann/alias"), delayed);
@@ -376,6 +416,89 @@ async fn a_merged_id_keeps_the_opt_out_that_its_person_has_lifted_after_a_move()
 
         delete(&shop, "lead/alias").await;
         assert_eq!([is_out(&shop, "lead").await, is_out(&shop, "ann").await], [true, false], "{files:?}");
+    }
+}
+
+/// Returns a shop in which `card` leads to Ben through Ann, and these ids have opted out.
+async fn with_chain(opted_out: &[&str]) -> Shop {
+    let shop = after_wrong_merge("card", true).await;
+    for id in opted_out {
+        opt_out(&shop, id).await;
+    }
+    shop
+}
+
+/// Ends the aliases of [`with_chain`], and returns which ids are opted out after each end.
+async fn opt_outs_while_unlinking(shop: &Shop) -> Vec<bool> {
+    let mut found = Vec::new();
+    for ended in ["ann", "card"] {
+        delete(shop, &format!("{ended}/alias")).await;
+        for id in ["card", "ann", "ben"] {
+            found.push(is_out(shop, id).await);
+        }
+    }
+    found
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_does_not_change_which_id_owns_an_opt_out() {
+    for files in [["history", "opt-outs"], ["opt-outs", "history"]] {
+        for opted_out in [&["ben"][..], &["ann"], &["card"], &["card", "ben"]] {
+            let shop = with_chain(opted_out).await;
+            let moved = move_tenant(&move_tenant(&shop, files).await, files).await;
+
+            let expected = opt_outs_while_unlinking(&shop).await;
+            assert_eq!(opt_outs_while_unlinking(&moved).await, expected, "{files:?}, {opted_out:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alias_whose_merge_is_not_imported_has_its_persons_opt_out() {
+    let shop = with_chain(&["ben"]).await;
+    let moved = move_tenant(&shop, ["opt-outs"; 2]).await;
+    let moved = move_tenant(&moved, ["opt-outs"; 2]).await;
+    assert!(is_out(&moved, "card").await);
+
+    // It stays with an id that opts out by itself, and with one that was merged into another customer.
+    opt_out(&moved, "ann").await;
+    for (from, into) in [("ann", "ben"), ("card", "dan")] {
+        link(&moved, from, into).await;
+        delete(&moved, &format!("{from}/alias")).await;
+    }
+    assert_eq!([is_out(&moved, "ann").await, is_out(&moved, "card").await], [true, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_line_of_an_alias_opts_its_person_out() {
+    let shop = with_chain(&["ben"]).await;
+    let mut lines = all_items(&shop.node, "opt-outs?").await;
+    lines.retain(|line| line["customerId"] == "card");
+
+    let other = with_chain(&[]).await;
+    other.import(json!({"opt-outs": lines})).await;
+    assert!(is_out(&other, "card").await);
+
+    let unmerged = Shop::open().await;
+    unmerged.import(json!({"opt-outs": lines})).await;
+    link(&unmerged, "card", "ben").await;
+    assert!(is_out(&unmerged, "card").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_keeps_the_opt_in_of_a_customer_who_was_wrongly_merged_with_an_opted_out_one() {
+    let shop = Shop::open().await;
+    opt_out(&shop, "lead").await;
+    for (from, into) in [("lead", "ann"), ("card", "ann"), ("ann", "ben")] {
+        link(&shop, from, into).await;
+    }
+    delete(&shop, "ann/alias").await;
+    delete(&shop, "ben/opt-outs").await;
+
+    for files in [["history", "opt-outs"], ["opt-outs", "history"]] {
+        let moved = move_tenant(&shop, files).await;
+        link(&moved, "ann", "ben").await;
+        assert!(!is_out(&moved, "ben").await, "{files:?}");
     }
 }
 

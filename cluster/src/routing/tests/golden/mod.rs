@@ -488,7 +488,7 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
             None,
         )),
         of_shard(ShardAnswer::OptOuts(
-            vec![StoredOptOut { customer: CustomerId::new("c"), opt_out: OptOut::All, receivers: Vec::new() }],
+            vec![StoredOptOut { customer: CustomerId::new("c"), opt_out: OptOut::All, sharing: Default::default() }],
             Some(Slot(7)),
         )),
         of_shard(ShardAnswer::MovedOrders(Vec::new())),

@@ -143,7 +143,6 @@ impl<L: StateReader> Draft<'_, L> {
         for (link, outcome) in &mut changed {
             if Some(link.index) != own && link.proposition != outcome.proposition() {
                 self.move_revenue(id, outcome, link.proposition);
-                self.end_awaiting(profile, outcome, link.proposition);
             }
 
             let is_confirmed = own_type == Some(IMPRESSION)
@@ -159,6 +158,9 @@ impl<L: StateReader> Draft<'_, L> {
             self.withdraw_stale(id, profile, outcome, link, &mut joined.spare);
             if Some(link.index) != own && link.proposition != outcome.proposition() {
                 self.move_outcome(id, profile, outcome, link.proposition);
+                if let (None, Some(first)) = (outcome.proposition(), link.proposition) {
+                    self.join_late(id, profile, outcome, (first, &links));
+                }
             }
             outcome.link(link.proposition);
 
@@ -217,8 +219,10 @@ impl<L: StateReader> Draft<'_, L> {
                     own.order == NonZeroU64::new(before.hash) && (own.shown.offer, own.outcome) == claim.subject()
                 };
                 let link = profile.offer_facts().outcomes().iter().find(is_own).map(OutcomeFact::proposition);
-                if let Some(link) = link {
-                    self.move_claim(id, profile, (&mut after, index), link);
+                let Some(link) = link else { continue };
+                self.move_claim(id, profile, (&mut after, index), link);
+                if let (None, Some(first)) = (claim.proposition, link) {
+                    self.join_claim_late(profile, (&mut after, index), first);
                 }
             }
 

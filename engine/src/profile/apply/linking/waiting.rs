@@ -6,13 +6,18 @@
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::CapKey;
-use crate::profile::apply::draft::Draft;
+use crate::profile::apply::Responded;
+use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::linking::{Joined, Labels};
-use crate::profile::command::{CountEvent, TakeAccount};
+use crate::profile::command::planning::Occurrence;
+use crate::profile::command::{CapTake, CountEvent, TakeAccount};
 use crate::profile::ledger::attribution::Link;
+use crate::profile::ledger::facts::{OrderFacts, Unit, UnitState};
 use crate::profile::ledger::offer_facts::{Booked, OutcomeFact, PropositionFact, PropositionId};
+use crate::profile::records::{LoggedOutcome, OutcomeKind, Uncounted};
 use crate::profile::state::{InteractionHistory, PolicyHold, Profile, Reservation};
-use crate::profile::store::access::StateReader;
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::time::Timestamp;
 
 impl<L: StateReader> Draft<'_, L> {
     /// Hands the reservations of the propositions that get an impression to those that lose theirs, because the
@@ -51,18 +56,110 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Frees the units that a proposition has reserved for an `outcome` that joins it late. Without a proposition, the
-    /// outcome has taken units of its own.
-    pub(super) fn end_awaiting(&mut self, profile: &mut Profile, outcome: &OutcomeFact, joined: Option<PropositionId>) {
-        if outcome.proposition().is_some() {
+    /// Frees the units that a proposition has reserved for an `event` that joins it late, and returns their reservations.
+    /// Without a proposition, the event has asked for units of its own.
+    fn end_awaiting(&mut self, profile: &mut Profile, event: CountEvent, joined: PropositionId) -> Vec<Reservation> {
+        let is_awaiting = |held: &Reservation| held.count_on == event && (held.decision, held.rank) == joined;
+        let freed = profile.interactions.get_or_insert_default().reservations.take(is_awaiting);
+        freed.iter().for_each(|held| self.give_back(held.account));
+        freed
+    }
+
+    /// Returns the unit of a reservation that `fits`: one that was just `freed`, or else one of the profile, which it frees.
+    fn free_unit(
+        &mut self,
+        profile: &mut Profile,
+        freed: &[Reservation],
+        fits: impl Fn(&Reservation) -> bool,
+    ) -> Option<TakeAccount> {
+        if let Some(own) = freed.iter().find(|held| fits(held)) {
+            return Some(own.account);
+        }
+
+        let reservations = &mut profile.interactions.get_or_insert_default().reservations;
+        let other = *reservations.iter().find(|held| fits(held))?;
+        reservations.take(|held| *held == other).iter().for_each(|held| self.give_back(held.account));
+        Some(other.account)
+    }
+
+    /// Ends the wait for an `outcome` without an order that has `joined` its first proposition under the new `links`.
+    /// If a global cap had no unit for the outcome, it takes a reserved one, and counts in the reports from then on.
+    pub(super) fn join_late(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        outcome: &mut OutcomeFact,
+        (joined, links): (PropositionId, &[Link]),
+    ) {
+        let Some(mut own) = outcome.own_count() else { return };
+        let occurrence = Occurrence::new(outcome.shown.into(), outcome.outcome, own.value);
+        let event = occurrence.event();
+        let freed = self.end_awaiting(profile, event, joined);
+        let Some(booked) = &mut own.booked else { return };
+
+        // A purchase may use the unit of any proposition. An impression must leave those of the waiting ones.
+        let all = freed.iter().chain(profile.interactions.iter().flat_map(|history| history.reservations.iter()));
+        let is_usable = |held: &&Reservation| {
+            (held.offer, held.count_on) == (outcome.shown.offer, event)
+                && booked.units.iter().all(|(cap, _)| *cap != held.cap)
+                && self.is_global_at(held.account, booked.at)
+                && (event != CountEvent::Impression || is_shown(profile, links, (held.decision, held.rank)))
+        };
+        let usable = Vec::from_iter(all.filter(is_usable).copied());
+        if usable.is_empty() {
             return;
         }
 
-        let event = CountEvent::Outcome(outcome.outcome);
-        let is_awaiting = |held: &Reservation| held.count_on == event && Some((held.decision, held.rank)) == joined;
-        for held in profile.interactions.get_or_insert_default().reservations.take(is_awaiting) {
-            self.give_back(held.account);
+        let mut charge = Charge::default();
+        for planned @ CapTake { cap, .. } in self.current_plan(occurrence, &[], &[]).caps {
+            let Some(account) = self.free_unit(profile, &freed, |held| held.cap == cap && usable.contains(held)) else {
+                continue;
+            };
+            let mut unit =
+                Unit::idle(outcome.shown.offer, &CapTake { account, ..planned }, booked.at, own.origin.source);
+            if self.take_idle_unit(profile.interactions.get_or_insert_default(), &mut unit).is_some() {
+                booked.units.push((cap, account));
+                charge.add(account);
+            }
         }
+        if !charge.has_global_unit {
+            return;
+        }
+
+        // The reports have its revenue already. The record names no proposition, because labels have their own records.
+        let was_counted = booked.uncounted.take().is_none();
+        let kind = if was_counted { OutcomeKind::Correction } else { OutcomeKind::Reported(outcome.outcome) };
+        let record =
+            LoggedOutcome { day: self.day, ..LoggedOutcome::new(own.origin, kind, outcome.shown.into(), None) };
+        self.log_outcomes(id, vec![charge.on(record)], Responded::default());
+        outcome.set_own_count(&own);
+    }
+
+    /// Like [`Draft::join_late`], for the claim of the order's fact at `index`. The caller books the order.
+    pub(super) fn join_claim_late(
+        &mut self,
+        profile: &mut Profile,
+        (order, index): (&mut OrderFacts, usize),
+        joined: PropositionId,
+    ) {
+        let Some(claim) = &mut order.facts[index].claim else { return };
+        let freed = self.end_awaiting(profile, CountEvent::Outcome(claim.outcome), joined);
+
+        for unit in
+            order.units.iter_mut().filter(|unit| unit.state == UnitState::Refused && unit.offer == claim.shown.offer)
+        {
+            let is_global = self.is_global_at(unit.account, unit.at);
+            if self.free_unit(profile, &freed, |held| is_global && held.account == unit.account).is_some() {
+                unit.state = UnitState::Idle;
+                claim.uncounted.take_if(|reason| *reason == Uncounted::OverCap);
+            }
+        }
+    }
+
+    /// Returns true for a unit of a global cap whose period includes the time `at`.
+    fn is_global_at(&self, unit: TakeAccount, at: Timestamp) -> bool {
+        let TakeAccount::Global { account, .. } = unit else { return false };
+        self.reader().account(account).is_some_and(|held| held.span().contains(at))
     }
 
     /// Returns the units that waiting propositions lose under the new `links`.

@@ -31,8 +31,12 @@ impl<L: StateReader> Draft<'_, L> {
     ) -> Result<(), Refusal> {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
         if let Some(call) = &patch.idempotency {
-            if self.first_answer(KeyKind::Event, &id, call)?.is_some() {
-                return Ok(());
+            match self.first_answer(KeyKind::Event, &id, call) {
+                Ok(Some(_)) => return Ok(()),
+                Ok(None) => {}
+                Err(Refusal::Forwarded { .. })
+                    if patch.opt_outs.has_removals() && self.must_repeat_opt_in(&id, call) => {}
+                Err(refusal) => return Err(refusal),
             }
             self.keep_answer(KeyKind::Event, &id, call, Responded::default());
         }

@@ -241,6 +241,21 @@ fn a_merge_keeps_every_reservation_of_a_global_cap_or_is_refused() {
 }
 
 #[test]
+fn a_merge_that_a_forced_recovery_has_overtaken_does_not_use_its_lent_unit_again() {
+    for (recovered_at, reserved) in [(START.plus_ms(-1), 1), (START, 0)] {
+        let mut state = ShardState::new();
+        grant(&mut state, START, 1);
+        run(&mut state, START, taking("anonymous", 1, 1, START, units(START, true, 1).split_off(3)));
+
+        for next in [seal("ann"), MergeStep::ForfeitLoans(recovered_at), MergeStep::Reopen] {
+            run(&mut state, START, step("anonymous", MERGE, next));
+            assert_eq!(account(&state).net_loans(), 0, "a budget's reader must not take a merge for a handover");
+        }
+        assert_eq!((account(&state).reserved(), account(&state).free()), (reserved, 0));
+    }
+}
+
+#[test]
 fn a_parent_has_received_the_opt_outs_exactly_if_the_source_has_left() {
     for (last, owed) in [(MergeStep::Leave, vec![]), (MergeStep::Reopen, vec![OptOut::All])] {
         let mut state = ShardState::new();
@@ -300,7 +315,7 @@ fn a_replayed_opt_out_survives_an_alias_that_has_ended_since_the_backup() {
     let mut state = ShardState::new();
     merge_within(&mut state, START, 1, "visitor:v", "ann").unwrap();
     let exported_at = START.plus_ms(MERGED_MS + DAY_MS);
-    state.replay_opt_out(id("visitor:v"), (OptOut::All, &[]), exported_at, &Default::default());
+    state.replay_opt_out(id("visitor:v"), (OptOut::All, &Default::default()), exported_at, &Default::default());
     run(&mut state, exported_at, ShardOp::Tick);
     assert_eq!(state.profile(&id("visitor:v")).unwrap().opt_outs(), [OptOut::All]);
 }
