@@ -142,11 +142,10 @@ impl EscrowClient {
                 let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
                 let profile = state.profile(&id);
                 let own = profile.as_ref().and_then(|profile| profile.interactions.as_ref());
-                // The units of orders are lent, or come back.
+                // The units of orders and outcomes are lent, or come back.
                 if matches!(merge.step, MergeStep::Seal { .. } | MergeStep::Reopen) {
-                    for order in own.iter().flat_map(|history| history.orders.iter()) {
-                        self.touched.extend(order.accounts());
-                    }
+                    let units = own.iter().flat_map(|history| history.returnable_units());
+                    self.touched.extend(units.filter_map(|(unit, _)| global(&unit)));
                 }
             }
             ShardOp::Fence(_)

@@ -44,6 +44,18 @@ async fn await_account(shop: &Shop, day: &str) {
     tokio::time::timeout(Duration::from_secs(20), wait).await.expect("the account opens");
 }
 
+/// Returns the customer's first decision with an offer. A shard may first have to get a unit from the ledger.
+async fn await_offer(shop: &Shop, customer: &str) -> Value {
+    for _ in 0..20 {
+        let decision = shop.recommend(customer).await;
+        if !names(&decision).is_empty() {
+            return decision;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    panic!("{customer} gets no offer");
+}
+
 async fn spent(shop: &Shop) -> Value {
     shop.get("offers/a/budget?consistency=linearizable").await["spent"].clone()
 }
@@ -172,10 +184,8 @@ async fn an_outcome_that_found_no_unit_gets_one_when_a_merge_shifts_the_other_ou
         let cap = json!({"scope": "global", "limit": 2, "per": "day", "countOn": paid, "enforcement": "strict"});
         shop.put("offers/a", json!({"caps": [cap]})).await;
         await_account(&shop, "2026-06-01").await;
-        let mut proposed = 0;
-        while proposed < 2 {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            proposed += names(&shop.recommend("ann").await).len();
+        for _ in 0..2 {
+            await_offer(&shop, "ann").await;
         }
 
         for customer in ["old", "ann"] {
@@ -190,15 +200,38 @@ async fn an_outcome_that_found_no_unit_gets_one_when_a_merge_shifts_the_other_ou
     }
 }
 
+/// Two ids of one person react to one proposition. Whichever of them the cap has counted, one impression is left.
+#[tokio::test(start_paused = true)]
+async fn a_merge_leaves_one_unit_spent_for_one_impression() {
+    let periods = [json!("day"), json!({"hours": 5})];
+    for (per, limit) in periods.iter().flat_map(|per| [(per, 1), (per, 2)]) {
+        for (second, into) in ["impression", "click"].into_iter().flat_map(|second| [(second, "ann"), (second, "old")])
+        {
+            let shop = Shop::with_cap(json!({"scope": "global", "limit": limit, "per": per})).await;
+            await_offer(&shop, "ann").await;
+            shop.report("respond", unnamed("ann", "click")).await;
+
+            // A shard gives up its spare units only after it has used none for a while.
+            shop.node.clock.advance(Duration::from_secs(3));
+            let outcome = with(unnamed("old", second), json!({"idempotencyKey": "second"})).to_string();
+            shop.node.call("POST", "/api/v1/respond", &outcome).await;
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            shop.node.ok("POST", "/api/v1/respond", &outcome).await;
+
+            let from = if into == "ann" { "old" } else { "ann" };
+            shop.post(&format!("profiles/{into}/merge"), json!({"from": from})).await;
+
+            let [impressions] = report(&shop, ["impressions"]).await;
+            assert_eq!([impressions, spent(&shop).await], [1, 1], "{limit} per {per}, {second}, into {into}");
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_reservation_of_the_last_unit_follows_a_merge() {
     for window in ["calendar", "rolling"] {
         let shop = Shop::with_cap(json!({"scope": "global", "limit": 1, "per": "day", "window": window})).await;
-        let mut decision = shop.recommend("old").await;
-        while names(&decision).is_empty() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            decision = shop.recommend("old").await;
-        }
+        let decision = await_offer(&shop, "old").await;
 
         for (from, into) in [("old", "ann"), ("ann", "ben"), ("ben", "cy")] {
             shop.post(&format!("profiles/{into}/merge"), json!({"from": from})).await;

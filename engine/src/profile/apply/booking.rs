@@ -156,6 +156,14 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl InteractionHistory {
+    /// Returns the spent units of global caps that a refund or a withdrawal can return, each with the time at which it counts.
+    pub fn returnable_units(&self) -> impl Iterator<Item = (TakeAccount, Timestamp)> {
+        let taken = self.orders.iter().flat_map(|order| order.units).filter(|unit| unit.state == UnitState::Taken);
+        let of_outcomes = self.offers.outcomes().iter().flat_map(OutcomeFact::spent_units);
+        let all = taken.map(|unit| (unit.account, unit.at)).chain(of_outcomes);
+        all.filter(|(unit, _)| matches!(unit, TakeAccount::Global { .. }))
+    }
+
     /// Returns a history with only these orders, and the counts that follow from them. Experiments are left out.
     pub(super) fn of_orders(orders: &[OrderFacts], now: Timestamp) -> Self {
         let mut history = InteractionHistory::default();

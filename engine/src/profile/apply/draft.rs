@@ -280,7 +280,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
 pub(crate) struct Charge {
     /// The money that the units cost.
     pub(crate) spend: Micros,
-    pub(super) has_global_unit: bool,
+    has_global_unit: bool,
     /// True if a cap had no unit left.
     pub(crate) is_over_cap: bool,
     /// True if a reservation had expired.

@@ -14,7 +14,6 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
-use crate::profile::ledger::facts::UnitState;
 use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::packed::values::Values;
 use crate::profile::records::RecordBody;
@@ -669,14 +668,13 @@ impl<L: StateReader> Draft<'_, L> {
         });
     }
 
-    /// Lends the units that a profile has reserved, and those of its orders that are inside a rolling window.
+    /// Lends the units that a profile has reserved, and those of its orders and outcomes that are inside a rolling window.
     /// Either `Receive` or `Reopen` follows, and books the borrower's side.
     fn give_up_units(&mut self, history: &mut InteractionHistory) -> SealedUnits {
         let held = history.reservations.take(|held| matches!(held.account, TakeAccount::Global { .. }));
         let mut loans = Vec::from_iter(held.iter().filter_map(|unit| self.lend(unit.account, None)));
 
-        let spent = history.orders.iter().flat_map(|order| order.units).filter(|unit| unit.state == UnitState::Taken);
-        loans.extend(spent.filter_map(|unit| self.lend(unit.account, Some(unit.at))));
+        loans.extend(history.returnable_units().filter_map(|(unit, spent_at)| self.lend(unit, Some(spent_at))));
         SealedUnits { held, loans }
     }
 

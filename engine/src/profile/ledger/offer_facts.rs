@@ -245,6 +245,25 @@ impl OutcomeFact {
         self.own = Some(Arc::new(codec::encode(own).into()));
     }
 
+    /// Returns the units that the outcome and its implied impression have spent, each with the time at which it counts.
+    pub(crate) fn spent_units(&self) -> impl Iterator<Item = (TakeAccount, Timestamp)> + use<> {
+        let bookings = self.booked().cloned().into_iter().chain(self.own_count().and_then(|own| own.booked));
+        bookings.flat_map(|booked| booked.units.into_iter().map(move |(_, account)| (account, booked.at)))
+    }
+
+    /// Drops the units of global caps from the outcome's bookings, so that a withdrawal returns none.
+    pub(crate) fn forfeit_units(&mut self) {
+        let forfeit =
+            |booked: &mut Booked| booked.units.retain(|(_, unit)| matches!(unit, TakeAccount::Profile { .. }));
+        if let Some(implied) = &mut self.implied {
+            Arc::make_mut(implied).booked.iter_mut().for_each(forfeit);
+        }
+        if let Some(mut own) = self.own_count() {
+            own.booked.iter_mut().for_each(forfeit);
+            self.set_own_count(&own);
+        }
+    }
+
     /// Returns true if the outcome is an impression, or implies one.
     pub fn shows_offer(&self) -> bool {
         self.outcome == IMPRESSION || self.booked().is_some()

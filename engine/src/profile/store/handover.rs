@@ -16,7 +16,7 @@ use crate::keys::{Revision, ShardId, Symbol};
 use crate::limits::PARCEL_BYTES;
 use crate::profile::command::TakeAccount;
 use crate::profile::command::handover::{HandoverStep, ParcelLabel, ParcelPart};
-use crate::profile::ledger::facts::UnitState;
+use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::slots::{Slot, Slots};
 use crate::profile::store::access::StateReader;
 use crate::profile::store::entry::{Entry, StoredEntry};
@@ -136,12 +136,11 @@ impl ShardState {
                     self.put_account(*id, lender);
                 }
             }
-            for unit in history.orders.iter().flat_map(|order| order.units) {
-                if let TakeAccount::Global { account: id, amount } = unit.account
-                    && unit.state == UnitState::Taken
+            for (unit, spent_at) in history.returnable_units() {
+                if let TakeAccount::Global { account: id, amount } = unit
                     && let (Some(mut lender), Some(borrower)) = (self.account(id).cloned(), borrowers.get_mut(&id))
                 {
-                    lender.lend_cooling(amount, unit.at, borrower);
+                    lender.lend_cooling(amount, spent_at, borrower);
                     self.put_account(id, lender);
                 }
             }
@@ -199,7 +198,7 @@ impl ShardState {
         self.raise_level(from.level);
     }
 
-    /// Detaches all reservations and orders from the units of global caps. Confirming a reservation then uses no unit,
+    /// Detaches all reservations, orders and outcomes from the units of global caps. Confirming a reservation then uses no unit,
     /// and a release or a refund returns none.
     pub(crate) fn forfeit_units(&mut self) {
         self.change_holders(|history| {
@@ -215,6 +214,7 @@ impl ShardState {
                 order.units.retain(|unit| matches!(unit.account, TakeAccount::Profile { .. }));
             }
             history.orders.put(&orders);
+            history.offers.outcomes.rewrite(|outcomes| outcomes.iter_mut().for_each(OutcomeFact::forfeit_units));
         });
     }
 

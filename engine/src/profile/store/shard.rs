@@ -528,10 +528,13 @@ impl ShardState {
         }
     }
 
-    /// Applies `change`, which must not alter expiry times, to each history with reservations, orders or loans. O(profiles).
+    /// Applies `change`, which must not alter expiry times, to each history with reservations, orders, spent units or loans. O(profiles).
     pub(crate) fn change_holders(&mut self, mut change: impl FnMut(&mut InteractionHistory)) {
         let holds = |of: &InteractionHistory| {
-            !of.reservations.is_empty() || !of.orders.is_empty() || of.merges.sealed().is_some()
+            !of.reservations.is_empty()
+                || !of.orders.is_empty()
+                || of.merges.sealed().is_some()
+                || of.returnable_units().next().is_some()
         };
         for slot in self.used_slots() {
             let entries = self.sorted_chunk(slot).into_iter().map(StoredEntry::entry);

@@ -103,6 +103,7 @@ impl<L: StateReader> Draft<'_, L> {
             for held in profile.interactions.get_or_insert_default().reservations.take(is_shown) {
                 self.give_back(held.account);
             }
+            self.pass_spare_on(id, profile, offer, &mut joined);
             self.finish_join(profile, &mut joined);
         }
     }

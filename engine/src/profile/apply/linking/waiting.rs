@@ -5,15 +5,16 @@
 //! its reservations a strict cap or policy would let the offer be proposed once too often.
 
 use crate::catalog::outcomes::IMPRESSION;
-use crate::keys::CapKey;
+use crate::keys::{CapKey, OfferKey};
 use crate::profile::apply::Responded;
 use crate::profile::apply::draft::{Charge, Draft};
-use crate::profile::apply::linking::{Joined, Labels};
+use crate::profile::apply::linking::{Joined, Labels, Spare};
+use crate::profile::apply::respond::Taken;
 use crate::profile::command::planning::Occurrence;
 use crate::profile::command::{CapTake, CountEvent, TakeAccount};
 use crate::profile::ledger::attribution::Link;
 use crate::profile::ledger::facts::{OrderFacts, Unit, UnitState};
-use crate::profile::ledger::offer_facts::{Booked, OutcomeFact, PropositionFact, PropositionId};
+use crate::profile::ledger::offer_facts::{Booked, OutcomeFact, OwnCount, PropositionFact, PropositionId};
 use crate::profile::records::{LoggedOutcome, OutcomeKind, Uncounted};
 use crate::profile::state::{InteractionHistory, PolicyHold, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -110,7 +111,7 @@ impl<L: StateReader> Draft<'_, L> {
             return;
         }
 
-        let mut charge = Charge::default();
+        let mut units = Taken::new();
         for planned @ CapTake { cap, .. } in self.current_plan(occurrence, &[], &[]).caps {
             let Some(account) = self.free_unit(profile, &freed, |held| held.cap == cap && usable.contains(held)) else {
                 continue;
@@ -118,21 +119,82 @@ impl<L: StateReader> Draft<'_, L> {
             let mut unit =
                 Unit::idle(outcome.shown.offer, &CapTake { account, ..planned }, booked.at, own.origin.source);
             if self.take_idle_unit(profile.interactions.get_or_insert_default(), &mut unit).is_some() {
-                booked.units.push((cap, account));
-                charge.add(account);
+                units.push((cap, account));
             }
         }
-        if !charge.has_global_unit {
+
+        let record = LoggedOutcome::new(own.origin, OutcomeKind::Reported(outcome.outcome), outcome.shown.into(), None);
+        self.add_units(id, booked, units, record);
+        outcome.set_own_count(&own);
+    }
+
+    /// Gives the units that a merge has freed to the offer's impressions for which their caps had none. Otherwise a view
+    /// past the cap could replace a counted impression, and the cap would have a unit for one more.
+    pub(super) fn pass_spare_on(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        offer: OfferKey,
+        joined: &mut Joined,
+    ) {
+        // A proposition that waits again comes first.
+        let mut kept = Vec::new();
+        for wanted in &joined.missing {
+            kept.extend(
+                joined.spare.iter().position(|unit| unit.cap == wanted.cap).map(|place| joined.spare.remove(place)),
+            );
+        }
+
+        let mut changes = Vec::new();
+        for (index, outcome) in profile.offer_facts().indexed_outcomes_of(offer) {
+            if !joined.spare.is_empty() {
+                changes.extend(self.take_spare(id, outcome, &mut joined.spare).map(|changed| (index, Some(changed))));
+            }
+        }
+        profile.interactions.get_or_insert_default().offers.outcomes.replace(changes);
+        joined.spare.append(&mut kept);
+    }
+
+    /// Returns the outcome with the `spare` units that its impression lacks; `None` if it lacks none of them.
+    fn take_spare(&mut self, id: &ProfileId, outcome: &OutcomeFact, spare: &mut Vec<Spare>) -> Option<OutcomeFact> {
+        let mut booked = outcome.booked_impression()?;
+        let is_lacking = |unit: &Spare| booked.units.iter().all(|(cap, _)| *cap != unit.cap);
+        spare.iter().find(|unit| is_lacking(unit))?;
+
+        let mut units = Taken::new();
+        for planned in self.current_plan(Occurrence::new(outcome.shown.into(), IMPRESSION, None), &[], &[]).caps {
+            let fits = |unit: &Spare| {
+                unit.cap == planned.cap && is_lacking(unit) && self.is_global_at(unit.account, booked.at)
+            };
+            units.extend(spare.iter().position(fits).map(|place| (planned.cap, spare.remove(place).account)));
+        }
+
+        let own = outcome.own_count().filter(|_| outcome.outcome == IMPRESSION);
+        let origin = own.as_ref().map(|own| own.origin).or(outcome.implied.as_ref().map(|implied| implied.origin))?;
+        let record = LoggedOutcome::new(origin, OutcomeKind::Reported(IMPRESSION), outcome.shown.into(), None);
+        self.add_units(id, &mut booked, units, LoggedOutcome { is_implied: own.is_none(), ..record });
+
+        let mut changed = outcome.clone();
+        match own {
+            Some(own) => changed.set_own_count(&OwnCount { booked: Some(booked), ..own }),
+            None => changed.set_booked(Some(booked)),
+        }
+        Some(changed)
+    }
+
+    /// Adds spent units of global caps to a booking, and logs their cost. If the reports have not counted the occurrence,
+    /// `record` counts it. It has no revenue and no proposition, because the reports and the labels have those already.
+    fn add_units(&mut self, id: &ProfileId, booked: &mut Booked, units: Taken, record: LoggedOutcome) {
+        if units.is_empty() {
             return;
         }
 
-        // The reports have its revenue already. The record names no proposition, because labels have their own records.
-        let was_counted = booked.uncounted.take().is_none();
-        let kind = if was_counted { OutcomeKind::Correction } else { OutcomeKind::Reported(outcome.outcome) };
-        let record =
-            LoggedOutcome { day: self.day, ..LoggedOutcome::new(own.origin, kind, outcome.shown.into(), None) };
-        self.log_outcomes(id, vec![charge.on(record)], Responded::default());
-        outcome.set_own_count(&own);
+        let mut charge = Charge::default();
+        units.iter().for_each(|(_, account)| charge.add(*account));
+        booked.units.extend(units);
+
+        let kind = if booked.uncounted.take().is_some() { record.kind } else { OutcomeKind::Correction };
+        self.log_outcomes(id, vec![charge.on(LoggedOutcome { day: self.day, kind, ..record })], Responded::default());
     }
 
     /// Like [`Draft::join_late`], for the claim of the order's fact at `index`. The caller books the order.
