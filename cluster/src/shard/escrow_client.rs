@@ -40,7 +40,8 @@ pub struct EscrowClient {
     /// transit, so a second request would make its pool seem empty.
     requested: BTreeSet<AccountId>,
     /// The budget accounts whose ledger pool was empty. They are not requested until a refill or the next report round.
-    empty: BTreeSet<AccountId>,
+    /// Each has the total of returned units that the ledger knew of, because a unit that is returned later can come back.
+    empty: BTreeMap<AccountId, u64>,
     /// The accounts with a free unit elsewhere, by the ledger's last notice. A fact waits for it even if the account is `empty`.
     available: BTreeSet<AccountId>,
     /// For each soft cap's account, the shard's total count in its last report to the ledger.
@@ -65,7 +66,7 @@ impl EscrowClient {
             unbooked: BTreeSet::new(),
             wanted: BTreeSet::new(),
             requested: BTreeSet::new(),
-            empty: BTreeSet::new(),
+            empty: BTreeMap::new(),
             available: BTreeSet::new(),
             reported: BTreeMap::new(),
             recalled: BTreeMap::new(),
@@ -206,7 +207,7 @@ impl EscrowClient {
 
     /// Returns true if the ledger may still have units for at least one of the given accounts.
     pub fn may_have(&self, accounts: &[AccountId]) -> bool {
-        accounts.iter().any(|account| !self.empty.contains(account))
+        accounts.iter().any(|account| !self.empty.contains_key(account))
     }
 
     /// Asks for the units that a command's facts are `lacking`. Returns false if the ledger has said that none is free.
@@ -228,13 +229,19 @@ impl EscrowClient {
                 // The ledger announces each new account until the shard has confirmed it.
                 None => is_expected = true,
                 Some(account) if account.left().is_some() => {}
-                Some(_) => {
-                    self.want(&[id]);
-                    is_expected |= self.may_have(&[id]) || self.available.contains(&id);
-                }
+                Some(account) => is_expected |= self.expects_unit(id, account),
             }
         }
         is_expected
+    }
+
+    /// Asks for a unit of a strict account. Returns false if the ledger has said that none is free, and none was returned since.
+    fn expects_unit(&mut self, id: AccountId, account: &EscrowAccount) -> bool {
+        if self.empty.get(&id).is_some_and(|returned| *returned < account.returned()) {
+            self.empty.remove(&id);
+        }
+        self.want(&[id]);
+        self.may_have(&[id]) || self.available.contains(&id)
     }
 
     /// Returns true if the ledger has answered every request.
@@ -258,7 +265,7 @@ impl EscrowClient {
         for id in touched.union(&self.wanted) {
             let Some(account) = state.account(*id) else { continue };
             let mut report = account.report(*id, state.log_time());
-            let is_open = !self.requested.contains(id) && !self.empty.contains(id) && account.may_ask();
+            let is_open = !self.requested.contains(id) && !self.empty.contains_key(id) && account.may_ask();
             report.wish = match (is_open, self.wanted.contains(id)) {
                 (true, true) => report.wish.max(1),
                 (true, false) if used.contains(id) && !self.recalled.contains_key(id) => report.wish,
@@ -365,7 +372,8 @@ impl EscrowClient {
             } else if message.edition.may_grant {
                 self.empty.remove(&id);
             } else if self.requested.remove(&id) && message.soft.is_none() {
-                self.empty.insert(id);
+                let answered = notice.booked.iter().find(|report| report.account == id).map(|report| report.returned);
+                self.empty.insert(id, answered.or(account.map(EscrowAccount::returned)).unwrap_or(0));
             }
 
             if notice.available.contains(&id) {
@@ -547,6 +555,20 @@ mod tests {
         assert!(escrow_client.unbooked.contains(&ACCOUNT), "it is reported again");
         escrow_client.receive(&state, answers(report(&state)));
         assert!(!escrow_client.unbooked.contains(&ACCOUNT), "once is enough");
+    }
+
+    #[test]
+    fn an_outcome_waits_for_the_last_unit_if_its_shard_has_returned_it() {
+        let mut escrow_client = EscrowClient::new(Instant::now());
+        let mut state = ShardState::new();
+        commit(&mut escrow_client, &mut state, granted(1));
+        escrow_client.want(&[ACCOUNT]);
+        escrow_client.reports(&state);
+        escrow_client.receive(&state, Notice { messages: vec![granted(1)], ..Notice::default() });
+        assert!(!escrow_client.expects_unit(ACCOUNT, state.account(ACCOUNT).unwrap()));
+
+        commit(&mut escrow_client, &mut state, EscrowMessage { recall: Recall::All, ..granted(1) });
+        assert!(escrow_client.expects_unit(ACCOUNT, state.account(ACCOUNT).unwrap()));
     }
 
     #[test]

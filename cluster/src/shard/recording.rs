@@ -5,11 +5,13 @@ use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::limits::PROFILE_TRANSFER_BYTES;
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
+use proffer_engine::profile::apply::retries::is_new_outcome;
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, Plan, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{Leader, ShardCommand, ShardOp};
+use proffer_engine::profile::state::left_behind::DecisionOwner;
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
@@ -60,14 +62,15 @@ impl ShardLeader {
             .ok_or_else(|| Error::Invalid("an outcome or event requires an idempotency key".to_owned()))?;
         let id = ProfileId { tenant: view.tenant.clone(), customer: event.customer().clone() };
 
+        let key = stored_key(key, leader, self.state.share());
+
         let opt_out;
         let event = match event {
-            CustomerEvent::Outcome(request) if self.predates_erasure(&id, *erasure_digest, request, call.trust) => {
+            CustomerEvent::Outcome(request)
+                if let Err(error) = self.check_decision(&id, *erasure_digest, request, (key, call.trust)) =>
+            {
                 if request.opt_out.is_none() {
-                    return Err(Error::NotFound(
-                        "do not send this outcome again: its customer was erased after the decision, so the profile"
-                            .to_owned(),
-                    ));
+                    return Err(error);
                 }
                 // An opt-out is always stored, but without its decision and without an implied impression.
                 opt_out =
@@ -85,7 +88,6 @@ impl ShardLeader {
         };
 
         self.trim(id, view, leader);
-        let key = stored_key(key, leader, self.state.share());
         let op = guarded(|| self.plan_event(event, key, call.provenance(), view));
         if matches!(op, Err(Error::Poisonous)) {
             self.panicked("recording an outcome or event");
@@ -144,6 +146,40 @@ impl ShardLeader {
         let has_changed = !renewed.is_empty();
         command.caller.plans.extend(renewed);
         has_changed
+    }
+
+    /// Checks that an outcome may count in the profile `id`. `digest` is the keyed hash of the id that the call has named.
+    ///
+    /// # Errors
+    /// The customer was erased since, or the decision has stayed with a person whom the named id no longer leads to.
+    fn check_decision(
+        &self,
+        id: &ProfileId,
+        digest: u64,
+        request: &RespondRequest,
+        (key, trust): (CallKey, Trust),
+    ) -> Result<(), Error> {
+        if self.predates_erasure(id, digest, request, trust) {
+            let subject = "do not send this outcome again: its customer was erased after the decision, so the profile";
+            return Err(Error::NotFound(subject.to_owned()));
+        }
+
+        let reader = self.overlay.view(&self.state);
+        let decided = request.proposition.map(|(decision, _)| decision).zip(request.decided_at);
+        let Some((decided, profile)) = decided.zip(reader.profile(id)) else { return Ok(()) };
+        let own = self.state.share().key.digest(&id.tenant, &id.customer.0);
+        let now = self.log_time();
+
+        let error = match profile.owner_of(decided, (digest, own), now) {
+            DecisionOwner::Current => return Ok(()),
+            DecisionOwner::LastPerson(into) => Error::Moved { into },
+            DecisionOwner::EarlierUser => Error::NotFound(
+                "send this outcome with the id of the customer that this id was merged into after the decision: \
+                 that link has ended, so under this id the proposition"
+                    .to_owned(),
+            ),
+        };
+        if is_new_outcome(&reader, id, &idempotency(key, now), trust, now) { Err(error) } else { Ok(()) }
     }
 
     /// Returns true if the customer was erased after the outcome's decision, or else after the outcome's own time.

@@ -276,6 +276,11 @@ impl EscrowAccount {
         }
     }
 
+    /// Returns true if spent units become free again after a rolling window.
+    pub(crate) fn is_rolling(&self) -> bool {
+        self.cooling_ms > 0
+    }
+
     /// Returns the account's period.
     pub fn span(&self) -> Span {
         self.span

@@ -228,6 +228,21 @@ async fn a_merge_leaves_one_unit_spent_for_one_impression() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_freed_unit_does_not_pay_for_an_impression_from_before_its_budget() {
+    let shop = Shop::open().await;
+    shop.report("respond", unnamed("old", "impression")).await;
+    shop.put("offers/a", json!({"budget": {"maxDailyBudget": 100, "costPerAction": 1}})).await;
+    await_account(&shop, "2026-06-01").await;
+    let before = spent(&shop).await;
+
+    shop.report("respond", unnamed("ann", "click")).await;
+    shop.post("profiles/ann/merge", json!({"from": "old"})).await;
+
+    assert_eq!(spent(&shop).await, before);
+    assert_eq!(report(&shop, ["impressions", "spend"]).await, [1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reservation_of_the_last_unit_follows_a_merge() {
     for window in ["calendar", "rolling"] {
         let shop = Shop::with_cap(json!({"scope": "global", "limit": 1, "per": "day", "window": window})).await;

@@ -164,6 +164,20 @@ impl InteractionHistory {
         all.filter(|(unit, _)| matches!(unit, TakeAccount::Global { .. }))
     }
 
+    /// Detaches all reservations, loans, orders and outcomes from the units of global caps. Confirming a reservation then
+    /// uses no unit, and a release, a refund or a withdrawal returns none.
+    pub(crate) fn forfeit_units(&mut self) {
+        self.merges.forfeit_loans();
+        self.reservations.iter_mut().for_each(|held| held.account.forfeit());
+        self.offers.outcomes.rewrite(|outcomes| outcomes.iter_mut().for_each(OutcomeFact::forfeit_units));
+
+        let mut orders: Vec<_> = self.orders.iter().filter(|order| order.accounts().next().is_some()).collect();
+        for order in &mut orders {
+            order.units.retain(|unit| matches!(unit.account, TakeAccount::Profile { .. }));
+        }
+        self.orders.put(&orders);
+    }
+
     /// Returns a history with only these orders, and the counts that follow from them. Experiments are left out.
     pub(super) fn of_orders(orders: &[OrderFacts], now: Timestamp) -> Self {
         let mut history = InteractionHistory::default();

@@ -302,7 +302,7 @@ impl Charge {
 
     /// Returns the booking of an outcome that has taken these units at time `at`.
     pub(super) fn booked(self, at: Timestamp, units: Taken) -> Booked {
-        Booked { at, units, uncounted: self.uncounted(), is_in_profile: true }
+        Booked { at, units, uncounted: self.uncounted(), is_over_cap: self.is_over_cap, is_in_profile: true }
     }
 
     /// Returns `outcome` with this charge.

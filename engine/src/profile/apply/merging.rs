@@ -319,7 +319,7 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Remember { into, left } => self.remember(&id, &mut profile, into, left)?,
             MergeStep::Import { sharing, left } => self.import_left_behind(&id, &mut profile, sharing, left)?,
             MergeStep::ForfeitLoans(sealed_by) if profile.away().is_some_and(|away| away.at <= *sealed_by) => {
-                profile.interactions.get_or_insert_default().merges.forfeit_loans()
+                profile.interactions.get_or_insert_default().forfeit_units()
             }
             MergeStep::Leave
             | MergeStep::Reopen

@@ -16,7 +16,7 @@ mod past;
 mod patch;
 pub mod redemptions;
 pub mod respond;
-pub(super) mod retries;
+pub mod retries;
 pub(super) mod take;
 pub mod usage;
 pub mod visitors;

@@ -55,6 +55,19 @@ impl ShardState {
     }
 }
 
+/// Returns true unless a shard knows the key of an outcome, or knows of another shard that may.
+pub fn is_new_outcome(
+    reader: &impl StateReader,
+    id: &ProfileId,
+    call: &Idempotency,
+    trust: Trust,
+    now: Timestamp,
+) -> bool {
+    let mut draft = Draft::new(reader, now);
+    draft.trust = trust;
+    draft.first_answer(KeyKind::Outcome, id, call) == Ok(None)
+}
+
 fn answer_in(tag: u16, call: &Idempotency) -> Result<Responded, Refusal> {
     if tag >> FLAG_BITS != body_bits(call) >> FLAG_BITS {
         return Err(Refusal::IdempotencyConflict);

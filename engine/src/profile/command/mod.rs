@@ -453,6 +453,13 @@ pub enum TakeAccount {
 }
 
 impl TakeAccount {
+    /// Sets the amount of a global cap's unit to 0, because its account counts it as spent for good.
+    pub(crate) fn forfeit(&mut self) {
+        if let TakeAccount::Global { amount, .. } = self {
+            *amount = 0;
+        }
+    }
+
     /// Returns the money that a unit of this account costs: 0 unless the cap is a budget in money.
     pub(crate) fn spend(self) -> Micros {
         match self {

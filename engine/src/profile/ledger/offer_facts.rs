@@ -130,6 +130,8 @@ pub(crate) struct Booked {
     pub(crate) at: Timestamp,
     pub(crate) units: Vec<(CapKey, TakeAccount)>,
     pub(crate) uncounted: Option<Uncounted>,
+    /// True if a cap had no unit left. A cap that was added later has no unit here either, but has counted its past.
+    pub(crate) is_over_cap: bool,
     /// False if only reports and budgets count the impression, because the profile has an imported one in its place.
     pub(crate) is_in_profile: bool,
 }
@@ -251,10 +253,9 @@ impl OutcomeFact {
         bookings.flat_map(|booked| booked.units.into_iter().map(move |(_, account)| (account, booked.at)))
     }
 
-    /// Drops the units of global caps from the outcome's bookings, so that a withdrawal returns none.
+    /// Empties the units of global caps in the outcome's bookings, so that a withdrawal returns nothing.
     pub(crate) fn forfeit_units(&mut self) {
-        let forfeit =
-            |booked: &mut Booked| booked.units.retain(|(_, unit)| matches!(unit, TakeAccount::Profile { .. }));
+        let forfeit = |booked: &mut Booked| booked.units.iter_mut().for_each(|(_, unit)| unit.forfeit());
         if let Some(implied) = &mut self.implied {
             Arc::make_mut(implied).booked.iter_mut().for_each(forfeit);
         }

@@ -12,7 +12,7 @@ use crate::limits::{ERASED_ORDERS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MERGED_
 use crate::profile::apply::Refusal;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::Trust;
-use crate::profile::command::{LeftBehind, Sharing};
+use crate::profile::command::{DecisionId, LeftBehind, Sharing};
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::facts::Order;
 use crate::profile::slots::SlotKey;
@@ -25,7 +25,44 @@ use crate::time::Timestamp;
 /// Takes the place of the person's keyed hash in a moved order, if that person is erased, or if two customers have the order.
 const NO_PERSON: u64 = 0;
 
+/// The profile that has a decision which was made under some id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DecisionOwner {
+    /// The profile that the id leads to now.
+    Current,
+    /// The customer that the id was linked to last, unless that customer says otherwise.
+    LastPerson(CustomerId),
+    /// An earlier user of the id, whom no profile names.
+    EarlierUser,
+}
+
 impl Profile {
+    /// Returns the owner of a decision, for an outcome that names the id with the keyed hash `named`, and has reached this
+    /// profile, whose id has the hash `own`. A decision stays with the person when the link of its id ends.
+    pub fn owner_of(
+        &self,
+        (decision, at): (DecisionId, Timestamp),
+        (named, own): (u64, u64),
+        now: Timestamp,
+    ) -> DecisionOwner {
+        let Some(merges) = self.merges().filter(|_| self.check_active(now).is_ok()) else {
+            return DecisionOwner::Current;
+        };
+        let has_left = if named == own {
+            at < merges.merged_before() && !merges.former_ids().iter().any(|id| id.covers(at))
+        } else {
+            let mut links = merges.former_ids().iter().filter(|id| id.hash == named).peekable();
+            // The record of an earlier link to this profile may have expired.
+            links.peek().is_some() && links.all(|link| at < link.after) && now < at.plus_ms(MERGED_MS)
+        };
+
+        if !has_left || self.offer_facts().has_decision(decision) {
+            return DecisionOwner::Current;
+        }
+        let last = merges.away().filter(|away| named == own && away.is_listed(now));
+        last.map_or(DecisionOwner::EarlierUser, |away| DecisionOwner::LastPerson(away.into.clone()))
+    }
+
     /// Checks that the order with this id has not gone to another profile while this id was linked to it.
     ///
     /// # Errors

@@ -13,7 +13,7 @@ pub(super) mod combining;
 mod given_opt_outs;
 pub mod keyed;
 pub(super) mod lapse;
-mod left_behind;
+pub mod left_behind;
 pub mod merges;
 pub mod metrics;
 pub mod pages;

@@ -16,8 +16,8 @@ use crate::keys::{Revision, ShardId, Symbol};
 use crate::limits::PARCEL_BYTES;
 use crate::profile::command::TakeAccount;
 use crate::profile::command::handover::{HandoverStep, ParcelLabel, ParcelPart};
-use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::slots::{Slot, Slots};
+use crate::profile::state::InteractionHistory;
 use crate::profile::store::access::StateReader;
 use crate::profile::store::entry::{Entry, StoredEntry};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
@@ -138,6 +138,7 @@ impl ShardState {
             }
             for (unit, spent_at) in history.returnable_units() {
                 if let TakeAccount::Global { account: id, amount } = unit
+                    && self.account(id).is_some_and(EscrowAccount::is_rolling)
                     && let (Some(mut lender), Some(borrower)) = (self.account(id).cloned(), borrowers.get_mut(&id))
                 {
                     lender.lend_cooling(amount, spent_at, borrower);
@@ -198,24 +199,9 @@ impl ShardState {
         self.raise_level(from.level);
     }
 
-    /// Detaches all reservations, orders and outcomes from the units of global caps. Confirming a reservation then uses no unit,
-    /// and a release or a refund returns none.
+    /// Applies [`InteractionHistory::forfeit_units`] to every profile.
     pub(crate) fn forfeit_units(&mut self) {
-        self.change_holders(|history| {
-            history.merges.forfeit_loans();
-            for held in history.reservations.iter_mut() {
-                if let TakeAccount::Global { amount, .. } = &mut held.account {
-                    *amount = 0;
-                }
-            }
-
-            let mut orders: Vec<_> = history.orders.iter().filter(|order| order.accounts().next().is_some()).collect();
-            for order in &mut orders {
-                order.units.retain(|unit| matches!(unit.account, TakeAccount::Profile { .. }));
-            }
-            history.orders.put(&orders);
-            history.offers.outcomes.rewrite(|outcomes| outcomes.iter_mut().for_each(OutcomeFact::forfeit_units));
-        });
+        self.change_holders(InteractionHistory::forfeit_units);
     }
 
     /// Ends the shard's part in a handover. It takes back the slots of its outgoing parcel, unless `taken` has them.

@@ -115,11 +115,14 @@ impl Selection {
     }
 }
 
-/// Returns the id in the current record. If the record does not fit its header, any cell may be the id.
+/// Returns the id in the current record. If the record does not fit its header, the id may have shifted by the difference.
 fn ids_in_record(header: &Header, records: &Records, column: usize) -> Vec<String> {
     let cells = header.cells(records).map(|cells| vec![cells[column].to_owned()]).unwrap_or_else(|_| {
         let text = String::from_utf8_lossy(&records.raw);
-        text.split(char::from(header.separator)).map(|cell| cell.trim().trim_matches('"').to_owned()).collect()
+        let cells = Vec::from_iter(text.split(char::from(header.separator)));
+        let shift = cells.len().abs_diff(header.names.len()).max(1);
+        let near = cells.into_iter().take(column + shift + 1).skip(column.saturating_sub(shift));
+        near.map(|cell| cell.trim().trim_matches('"').to_owned()).collect()
     });
     cells.iter().map(|cell| guard::code(cell).into_owned()).collect()
 }

@@ -277,6 +277,65 @@ async fn a_retry_takes_back_the_aliases_that_a_full_quota_has_refused() {
     assert_eq!(person_of(&shop, "lead").await, "ann");
 }
 
+/// Returns a shop in which a device has seen an offer and has then signed in as Ann, and a click on that offer.
+async fn after_view_and_sign_in() -> (Shop, Value) {
+    let shop = Shop::open().await;
+    let decision = shop.recommend(DEVICE).await;
+    shop.show(&decision).await;
+    shop.node.clock.advance(Duration::from_secs(1));
+    link(&shop, DEVICE, "ann").await;
+    shop.node.clock.advance(Duration::from_secs(1));
+
+    let token = &decision["recommendationId"];
+    (shop, json!({"customerId": DEVICE, "recommendationId": token, "rank": 1, "outcome": "click"}))
+}
+
+async fn impressions_and_clicks(shop: &Shop) -> [Value; 2] {
+    let report = shop.get("reports?groupBy=offer").await;
+    ["impressions", "clicks"].map(|name| report["items"][0][name].clone())
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outcome_after_a_sign_out_reaches_the_person_who_has_its_decision() {
+    for sign_ins in 0..3 {
+        let (shop, click) = after_view_and_sign_in().await;
+        delete(&shop, &format!("{DEVICE}/alias")).await;
+        if sign_ins > 0 {
+            link(&shop, DEVICE, "ann").await;
+        }
+        if sign_ins > 1 {
+            delete(&shop, &format!("{DEVICE}/alias")).await;
+        }
+
+        let keyed = with(click.clone(), json!({"idempotencyKey": "click"}));
+        shop.post("respond", keyed.clone()).await;
+        assert_eq!(shop.post("respond", keyed).await["duplicate"], true);
+        assert_eq!(shop.report("respond", with(click, json!({"customerId": "ann"}))).await["repeat"], true);
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{sign_ins} further sign-ins");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_user_of_a_device_gets_no_outcome_of_an_earlier_decision_but_its_opt_out() {
+    for signs_out in [false, true] {
+        let (shop, click) = after_view_and_sign_in().await;
+        let first = with(click.clone(), json!({"idempotencyKey": "first"}));
+        shop.post("respond", first.clone()).await;
+        link(&shop, DEVICE, "ben").await;
+        if signs_out {
+            delete(&shop, &format!("{DEVICE}/alias")).await;
+        }
+
+        assert_eq!(shop.post("respond", first).await["duplicate"], true);
+        let second = with(click.clone(), json!({"idempotencyKey": "second"}));
+        assert_eq!(status(&shop, "POST", "respond", second).await, 404);
+
+        shop.report("respond", with(click, json!({"outcome": "opt_out", "outcomeDetails": {"scope": "all"}}))).await;
+        assert!(is_out(&shop, DEVICE).await);
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{signs_out}");
+    }
+}
+
 /// Returns a shop in which Ann was wrongly merged into Ben, and `id` into Ann before or after that.
 async fn after_wrong_merge(id: &str, is_before: bool) -> Shop {
     let shop = Shop::open().await;

@@ -172,6 +172,7 @@ impl<L: StateReader> Draft<'_, L> {
             let mut unit = Unit::idle(moved.to.offer, gained, booked.at, moved.origin.source);
             let is_taken = self.take_idle_unit(history, &mut unit).is_some();
             self.note_demand(unit.offer, unit.account, is_taken);
+            booked.is_over_cap |= !is_taken;
             booked.units.extend(is_taken.then_some((unit.cap, unit.account)));
         }
     }

@@ -96,7 +96,7 @@ impl<L: StateReader> Draft<'_, L> {
         let occurrence = Occurrence::new(outcome.shown.into(), outcome.outcome, own.value);
         let event = occurrence.event();
         let freed = self.end_awaiting(profile, event, joined);
-        let Some(booked) = &mut own.booked else { return };
+        let Some(booked) = own.booked.as_mut().filter(|booked| booked.is_over_cap) else { return };
 
         // A purchase may use the unit of any proposition. An impression must leave those of the waiting ones.
         let all = freed.iter().chain(profile.interactions.iter().flat_map(|history| history.reservations.iter()));
@@ -157,7 +157,7 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Returns the outcome with the `spare` units that its impression lacks; `None` if it lacks none of them.
     fn take_spare(&mut self, id: &ProfileId, outcome: &OutcomeFact, spare: &mut Vec<Spare>) -> Option<OutcomeFact> {
-        let mut booked = outcome.booked_impression()?;
+        let mut booked = outcome.booked_impression().filter(|booked| booked.is_over_cap)?;
         let is_lacking = |unit: &Spare| booked.units.iter().all(|(cap, _)| *cap != unit.cap);
         spare.iter().find(|unit| is_lacking(unit))?;
 
