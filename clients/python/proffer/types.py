@@ -1287,6 +1287,7 @@ class ExportedLine(TypedDict):
     exportedFrom: str
     givenTo: NotRequired[list[str]]
     id: str | None
+    inheritedFrom: NotRequired[str | None]
     scope: str
 
 
@@ -2430,6 +2431,7 @@ class Profile(TypedDict):
     attributes: dict[str, Any]
     customerId: str
     exposures: Exposures
+    mergedIds: NotRequired[list[str]]
     metrics: dict[str, Any]
     optOuts: list[OptOutEntry]
     rows: dict[str, dict[str, Any]]

@@ -4599,6 +4599,7 @@ export interface components {
             exportedFrom: string;
             givenTo?: string[];
             id: string | null;
+            inheritedFrom?: string | null;
             scope: string;
         };
         ExportedMark: {
@@ -6335,6 +6336,7 @@ export interface components {
             attributes: Record<string, unknown>;
             customerId: string;
             exposures: components["schemas"]["Exposures"];
+            mergedIds?: string[];
             metrics: Record<string, unknown>;
             optOuts: components["schemas"]["OptOutEntry"][];
             rows: {
