@@ -424,6 +424,18 @@ pub struct RespondRequest {
     pub withheld: bool,
 }
 
+impl RespondRequest {
+    /// Returns the outcome's opt-out without its decision and without an implied impression; `None` if it has none.
+    pub(crate) fn bare_opt_out(&self) -> Option<Box<Self>> {
+        self.opt_out.map(|_| Box::new(RespondRequest { proposition: None, withheld: true, ..self.clone() }))
+    }
+
+    /// Returns true for a result of [`RespondRequest::bare_opt_out`].
+    pub(crate) fn is_bare_opt_out(&self) -> bool {
+        self.opt_out.is_some() && self.proposition.is_none() && self.withheld
+    }
+}
+
 /// The result of recording an outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Responded {

@@ -175,7 +175,12 @@ impl Handle {
     /// # Errors
     /// See [`Error`].
     pub async fn respond(&self, request: RespondRequest, call: Call) -> Result<Responded, Error> {
-        self.record(CustomerEvent::Outcome(request), call).await
+        let opt_out = request.bare_opt_out();
+        match (self.record(CustomerEvent::Outcome(request), call).await, opt_out) {
+            // An opt-out is always stored, also if its decision was erased or has stayed with another person.
+            (Err(Error::NotFound(_)), Some(bare)) => Box::pin(self.record(CustomerEvent::Outcome(*bare), call)).await,
+            (recorded, _) => recorded,
+        }
     }
 
     /// Records an event in the tenant's behavioral metrics. `call.idempotency` is required.

@@ -373,7 +373,7 @@ impl EscrowClient {
                 self.empty.remove(&id);
             } else if self.requested.remove(&id) && message.soft.is_none() {
                 let answered = notice.booked.iter().find(|report| report.account == id).map(|report| report.returned);
-                self.empty.insert(id, answered.or(account.map(EscrowAccount::returned)).unwrap_or(0));
+                self.empty.insert(id, answered.unwrap_or(0));
             }
 
             if notice.available.contains(&id) {

@@ -64,19 +64,8 @@ impl ShardLeader {
 
         let key = stored_key(key, leader, self.state.share());
 
-        let opt_out;
-        let event = match event {
-            CustomerEvent::Outcome(request)
-                if let Err(error) = self.check_decision(&id, *erasure_digest, request, (key, call.trust)) =>
-            {
-                if request.opt_out.is_none() {
-                    return Err(error);
-                }
-                // An opt-out is always stored, but without its decision and without an implied impression.
-                opt_out =
-                    CustomerEvent::Outcome(RespondRequest { proposition: None, withheld: true, ..request.clone() });
-                &opt_out
-            }
+        match event {
+            CustomerEvent::Outcome(request) => self.check_decision(&id, *erasure_digest, request, (key, call.trust))?,
             CustomerEvent::Event(EventRequest { at: Some(at), .. })
                 if self.was_erased_after(&id, *erasure_digest, *at, call.trust) =>
             {
@@ -84,8 +73,8 @@ impl ShardLeader {
                     "do not send this event again: its customer was erased after the event, so the profile".to_owned(),
                 ));
             }
-            CustomerEvent::Outcome(_) | CustomerEvent::Event(_) => event,
-        };
+            CustomerEvent::Event(_) => {}
+        }
 
         self.trim(id, view, leader);
         let op = guarded(|| self.plan_event(event, key, call.provenance(), view));
@@ -159,27 +148,30 @@ impl ShardLeader {
         request: &RespondRequest,
         (key, trust): (CallKey, Trust),
     ) -> Result<(), Error> {
-        if self.predates_erasure(id, digest, request, trust) {
+        if !request.is_bare_opt_out() && self.predates_erasure(id, digest, request, trust) {
             let subject = "do not send this outcome again: its customer was erased after the decision, so the profile";
             return Err(Error::NotFound(subject.to_owned()));
         }
 
         let reader = self.overlay.view(&self.state);
         let decided = request.proposition.map(|(decision, _)| decision).zip(request.decided_at);
-        let Some((decided, profile)) = decided.zip(reader.profile(id)) else { return Ok(()) };
-        let own = self.state.share().key.digest(&id.tenant, &id.customer.0);
+        let Some(((decision, at), profile)) = decided.zip(reader.profile(id)) else { return Ok(()) };
         let now = self.log_time();
 
-        let error = match profile.owner_of(decided, (digest, own), now) {
+        let error = match profile.owner_of(decision, at, now) {
             DecisionOwner::Current => return Ok(()),
-            DecisionOwner::LastPerson(into) => Error::Moved { into },
-            DecisionOwner::EarlierUser => Error::NotFound(
-                "send this outcome with the id of the customer that this id was merged into after the decision: \
-                 that link has ended, so under this id the proposition"
+            // An opt-out belongs to the id that it was sent under.
+            DecisionOwner::LastPerson(into) if request.opt_out.is_none() => Error::Moved { into },
+            DecisionOwner::LastPerson(_) | DecisionOwner::EarlierUser => Error::NotFound(
+                "send this outcome with the id of the customer who has its decision: this id no longer leads to that \
+                 customer, so under it the proposition"
                     .to_owned(),
             ),
         };
-        if is_new_outcome(&reader, id, &idempotency(key, now), trust, now) { Err(error) } else { Ok(()) }
+
+        // The links of a profile that the call has only followed say nothing about the named id.
+        let is_named = digest == self.state.share().key.digest(&id.tenant, &id.customer.0);
+        if is_named && is_new_outcome(&reader, id, &idempotency(key, now), trust, now) { Err(error) } else { Ok(()) }
     }
 
     /// Returns true if the customer was erased after the outcome's decision, or else after the outcome's own time.

@@ -407,14 +407,15 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let units = self.give_up_units(interactions);
         let merged_before = interactions.merges.merged_before();
+        let user_since = interactions.merges.begin_link(into, self.now());
         let away = Away {
             merge: merge.merge,
             into: into.clone(),
             at: self.now(),
             merged_before,
+            user_since,
             leaving: Leaving::Sealed(Box::new(units)),
         };
-        interactions.merges.begin_link(into, self.now());
         interactions.merges.replace_away(Some(away), self.now());
         let no_names = Symbols::default();
         let symbols = self.reader().symbols(&merge.tenant).map_or(&no_names, AsRef::as_ref);

@@ -25,42 +25,42 @@ use crate::time::Timestamp;
 /// Takes the place of the person's keyed hash in a moved order, if that person is erased, or if two customers have the order.
 const NO_PERSON: u64 = 0;
 
+/// The time by which the clock of a person's shard may be behind that of a linked id's shard.
+const LINK_CLOCK_SLACK_MS: i64 = 1_000;
+
 /// The profile that has a decision which was made under some id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DecisionOwner {
     /// The profile that the id leads to now.
     Current,
-    /// The customer that the id was linked to last, unless that customer says otherwise.
+    /// The customer that the id was linked to last.
     LastPerson(CustomerId),
     /// An earlier user of the id, whom no profile names.
     EarlierUser,
 }
 
 impl Profile {
-    /// Returns the owner of a decision, for an outcome that names the id with the keyed hash `named`, and has reached this
-    /// profile, whose id has the hash `own`. A decision stays with the person when the link of its id ends.
-    pub fn owner_of(
-        &self,
-        (decision, at): (DecisionId, Timestamp),
-        (named, own): (u64, u64),
-        now: Timestamp,
-    ) -> DecisionOwner {
-        let Some(merges) = self.merges().filter(|_| self.check_active(now).is_ok()) else {
-            return DecisionOwner::Current;
-        };
-        let has_left = if named == own {
-            at < merges.merged_before() && !merges.former_ids().iter().any(|id| id.covers(at))
-        } else {
-            let mut links = merges.former_ids().iter().filter(|id| id.hash == named).peekable();
-            // The record of an earlier link to this profile may have expired.
-            links.peek().is_some() && links.all(|link| at < link.after) && now < at.plus_ms(MERGED_MS)
-        };
+    /// Returns the owner of a decision that was made under this profile's id at time `at`. A decision stays with the
+    /// person when the link of its id ends.
+    pub fn owner_of(&self, decision: DecisionId, at: Timestamp, now: Timestamp) -> DecisionOwner {
+        let Some(merges) = self.merges() else { return DecisionOwner::Current };
+        let is_linked = matches!(self.check_active(now), Err(Refusal::Moved { .. }));
+        let is_earlier = |link: &Away| at.plus_ms(LINK_CLOCK_SLACK_MS) < link.user_since;
+        if is_linked {
+            return if self.away().is_some_and(is_earlier) {
+                DecisionOwner::EarlierUser
+            } else {
+                DecisionOwner::Current
+            };
+        }
 
-        if !has_left || self.offer_facts().has_decision(decision) {
+        // The id's shard refuses the call while its profile is sealed.
+        let is_sealed = merges.sealed().is_some();
+        if is_sealed || merges.last_link_end(now) <= at || self.offer_facts().has_decision(decision) {
             return DecisionOwner::Current;
         }
-        let last = merges.away().filter(|away| named == own && away.is_listed(now));
-        last.map_or(DecisionOwner::EarlierUser, |away| DecisionOwner::LastPerson(away.into.clone()))
+        let last = self.away().filter(|link| link.is_listed(now) && !is_earlier(link));
+        last.map_or(DecisionOwner::EarlierUser, |link| DecisionOwner::LastPerson(link.into.clone()))
     }
 
     /// Checks that the order with this id has not gone to another profile while this id was linked to it.
@@ -310,12 +310,20 @@ impl Merges {
         });
     }
 
+    /// Returns the time at which the id's last link has ended; 0 if none has, or if its record has expired.
+    fn last_link_end(&self, now: Timestamp) -> Timestamp {
+        self.all_ended_links(now).last().map_or(Timestamp(0), |link| link.span.until)
+    }
+
     /// Notes that the id begins a link to `into`. That link continues the last one only if both lead to one person.
-    pub(crate) fn begin_link(&mut self, into: &CustomerId, now: Timestamp) {
-        let is_continued = |last: &Away| last.into == *into && last.is_listed(now);
-        if !self.away().is_some_and(is_continued) {
-            self.change(|known| known.moved_orders.iter_mut().for_each(|order| order.is_of_last_link = false));
+    /// Returns its [`Away::user_since`].
+    pub(crate) fn begin_link(&mut self, into: &CustomerId, now: Timestamp) -> Timestamp {
+        if let Some(continued) = self.away().filter(|last| last.into == *into && last.is_listed(now)) {
+            return continued.user_since;
         }
+
+        self.change(|known| known.moved_orders.iter_mut().for_each(|order| order.is_of_last_link = false));
+        self.last_link_end(now)
     }
 
     /// Returns the record of an order that went to another profile. O(log orders).

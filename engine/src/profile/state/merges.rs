@@ -93,6 +93,8 @@ pub struct Away {
     pub at: Timestamp,
     /// The last time at which this id's profile left for a target, in this merge or an earlier one; 0 if it never has.
     pub merged_before: Timestamp,
+    /// The end of the id's last link to another person; 0 if there is none. Earlier decisions are not the target's.
+    pub user_since: Timestamp,
     /// The progress of the merge at the source.
     pub leaving: Leaving,
 }

@@ -277,14 +277,17 @@ async fn a_retry_takes_back_the_aliases_that_a_full_quota_has_refused() {
     assert_eq!(person_of(&shop, "lead").await, "ann");
 }
 
-/// Returns a shop in which a device has seen an offer and has then signed in as Ann, and a click on that offer.
-async fn after_view_and_sign_in() -> (Shop, Value) {
+/// Returns a shop in which a device has seen an offer before or after it signed in as Ann, and a click on that offer.
+async fn after_view_and_sign_in(is_signed_in: bool) -> (Shop, Value) {
     let shop = Shop::open().await;
+    if is_signed_in {
+        link(&shop, DEVICE, "ann").await;
+    }
+    shop.node.clock.advance(Duration::from_secs(2));
     let decision = shop.recommend(DEVICE).await;
     shop.show(&decision).await;
-    shop.node.clock.advance(Duration::from_secs(1));
     link(&shop, DEVICE, "ann").await;
-    shop.node.clock.advance(Duration::from_secs(1));
+    shop.node.clock.advance(Duration::from_secs(2));
 
     let token = &decision["recommendationId"];
     (shop, json!({"customerId": DEVICE, "recommendationId": token, "rank": 1, "outcome": "click"}))
@@ -297,8 +300,8 @@ async fn impressions_and_clicks(shop: &Shop) -> [Value; 2] {
 
 #[tokio::test(start_paused = true)]
 async fn an_outcome_after_a_sign_out_reaches_the_person_who_has_its_decision() {
-    for sign_ins in 0..3 {
-        let (shop, click) = after_view_and_sign_in().await;
+    for (is_signed_in, sign_ins) in (0..3).flat_map(|sign_ins| [(false, sign_ins), (true, sign_ins)]) {
+        let (shop, click) = after_view_and_sign_in(is_signed_in).await;
         delete(&shop, &format!("{DEVICE}/alias")).await;
         if sign_ins > 0 {
             link(&shop, DEVICE, "ann").await;
@@ -311,19 +314,24 @@ async fn an_outcome_after_a_sign_out_reaches_the_person_who_has_its_decision() {
         shop.post("respond", keyed.clone()).await;
         assert_eq!(shop.post("respond", keyed).await["duplicate"], true);
         assert_eq!(shop.report("respond", with(click, json!({"customerId": "ann"}))).await["repeat"], true);
-        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{sign_ins} further sign-ins");
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{is_signed_in}, {sign_ins} further sign-ins");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_next_user_of_a_device_gets_no_outcome_of_an_earlier_decision_but_its_opt_out() {
-    for signs_out in [false, true] {
-        let (shop, click) = after_view_and_sign_in().await;
+    for (is_signed_in, next) in
+        ["sign-in", "sign-out", "arrival"].into_iter().flat_map(|next| [(false, next), (true, next)])
+    {
+        let (shop, click) = after_view_and_sign_in(is_signed_in).await;
         let first = with(click.clone(), json!({"idempotencyKey": "first"}));
         shop.post("respond", first.clone()).await;
         link(&shop, DEVICE, "ben").await;
-        if signs_out {
+        if next != "sign-in" {
             delete(&shop, &format!("{DEVICE}/alias")).await;
+        }
+        if next == "arrival" {
+            link(&shop, "visitor:web:other", DEVICE).await;
         }
 
         assert_eq!(shop.post("respond", first).await["duplicate"], true);
@@ -332,7 +340,11 @@ async fn the_next_user_of_a_device_gets_no_outcome_of_an_earlier_decision_but_it
 
         shop.report("respond", with(click, json!({"outcome": "opt_out", "outcomeDetails": {"scope": "all"}}))).await;
         assert!(is_out(&shop, DEVICE).await);
-        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{signs_out}");
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{is_signed_in}, {next}");
+
+        // A new decision belongs to the id's present user.
+        delete(&shop, &format!("{}/opt-outs", person_of(&shop, DEVICE).await)).await;
+        shop.show(&shop.recommend(DEVICE).await).await;
     }
 }
 
