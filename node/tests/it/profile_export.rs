@@ -113,6 +113,7 @@ async fn a_round_trip_keeps_attributes_segments_rows_and_opt_outs() {
     }
     let mut bob = source.profile("bob").await;
     bob["rows"]["crm"]["id"] = json!("bob");
+    assert_eq!(bob.as_object_mut().unwrap().remove("mergedIds"), Some(json!(["old"])), "aliases need --history");
     assert_eq!(copy.profile("bob").await, bob);
     assert!(!copy.offers_to("old").await && copy.offers_to("stranger").await);
     assert!(copy.profile("erased").await.is_null());
