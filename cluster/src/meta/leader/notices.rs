@@ -33,13 +33,21 @@ impl MetaLeader {
                     Some((of, reports)) if *of == shard => reports.iter().filter(is_answered).copied().collect(),
                     Some(_) | None => Vec::new(),
                 };
-                let has_unit =
-                    |id: &_| self.state.ledger().account(*id).is_some_and(|of| of.has_free_unit(Some(shard)));
-                let available = messages.iter().map(|message| message.account).filter(has_unit).collect();
+                let has_unit = |message: &&EscrowMessage| self.has_unit_for(shard, message);
+                let available = messages.iter().filter(has_unit).map(|message| message.account).collect();
                 let notice = Notice { generation, messages: messages.to_vec(), booked, available };
                 inbox.submit_internal(ShardRequest::Notice(notice));
             }
         }
+    }
+
+    /// Returns true if a shard can still get a unit that `message` does not grant. A later command of the same log entry
+    /// may have granted it already.
+    fn has_unit_for(&self, shard: ShardId, message: &EscrowMessage) -> bool {
+        let account = self.state.ledger().account(message.account);
+        let latest = self.state.message(message.account, shard);
+        account.is_some_and(|account| account.has_free_unit(Some(shard)))
+            || latest.is_some_and(|latest| latest.granted > message.granted)
     }
 
     /// Sends shards the totals that the entry in flight will grant them.

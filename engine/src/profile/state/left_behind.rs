@@ -25,9 +25,6 @@ use crate::time::Timestamp;
 /// Takes the place of the person's keyed hash in a moved order, if that person is erased, or if two customers have the order.
 const NO_PERSON: u64 = 0;
 
-/// The time by which the clock of a person's shard may be behind that of a linked id's shard.
-const LINK_CLOCK_SLACK_MS: i64 = 1_000;
-
 /// The profile that has a decision which was made under some id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DecisionOwner {
@@ -45,7 +42,7 @@ impl Profile {
     pub fn owner_of(&self, decision: DecisionId, at: Timestamp, now: Timestamp) -> DecisionOwner {
         let Some(merges) = self.merges() else { return DecisionOwner::Current };
         let is_linked = matches!(self.check_active(now), Err(Refusal::Moved { .. }));
-        let is_earlier = |link: &Away| at.plus_ms(LINK_CLOCK_SLACK_MS) < link.user_since;
+        let is_earlier = |link: &Away| at < link.user_since;
         if is_linked {
             return if self.away().is_some_and(is_earlier) {
                 DecisionOwner::EarlierUser

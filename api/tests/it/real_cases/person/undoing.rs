@@ -287,7 +287,7 @@ async fn after_view_and_sign_in(is_signed_in: bool) -> (Shop, Value) {
     let decision = shop.recommend(DEVICE).await;
     shop.show(&decision).await;
     link(&shop, DEVICE, "ann").await;
-    shop.node.clock.advance(Duration::from_secs(2));
+    shop.node.clock.advance(Duration::from_millis(1));
 
     let token = &decision["recommendationId"];
     (shop, json!({"customerId": DEVICE, "recommendationId": token, "rank": 1, "outcome": "click"}))
