@@ -557,14 +557,20 @@ mod tests {
         assert!(!escrow_client.unbooked.contains(&ACCOUNT), "once is enough");
     }
 
-    #[test]
-    fn an_outcome_waits_for_the_last_unit_if_its_shard_has_returned_it() {
+    /// Returns a shard with one unit, whose request for more the ledger has answered with none.
+    fn after_empty_answer() -> (EscrowClient, ShardState) {
         let mut escrow_client = EscrowClient::new(Instant::now());
         let mut state = ShardState::new();
         commit(&mut escrow_client, &mut state, granted(1));
         escrow_client.want(&[ACCOUNT]);
         escrow_client.reports(&state);
         escrow_client.receive(&state, Notice { messages: vec![granted(1)], ..Notice::default() });
+        (escrow_client, state)
+    }
+
+    #[test]
+    fn an_outcome_waits_for_the_last_unit_if_its_shard_has_returned_it() {
+        let (mut escrow_client, mut state) = after_empty_answer();
         assert!(!escrow_client.expects_unit(ACCOUNT, state.account(ACCOUNT).unwrap()));
 
         commit(&mut escrow_client, &mut state, EscrowMessage { recall: Recall::All, ..granted(1) });
@@ -573,12 +579,7 @@ mod tests {
 
     #[test]
     fn a_pool_that_answers_with_nothing_is_left_alone() {
-        let mut escrow_client = EscrowClient::new(Instant::now());
-        let mut state = ShardState::new();
-        commit(&mut escrow_client, &mut state, granted(1));
-        escrow_client.want(&[ACCOUNT]);
-        escrow_client.reports(&state);
-        escrow_client.receive(&state, Notice { messages: vec![granted(1)], ..Notice::default() });
+        let (mut escrow_client, state) = after_empty_answer();
         assert!(!escrow_client.may_have(&[ACCOUNT]));
         escrow_client.receive(&state, Notice { messages: vec![granted(2)], ..Notice::default() });
         assert!(escrow_client.may_have(&[ACCOUNT]), "until units are announced");
