@@ -127,6 +127,8 @@ pub const RECEPTION_DAYS: u32 = 30;
 pub const EXPERIMENT_REVENUE_MAX: i64 = 1_000_000_000_000_000;
 /// Time for which the id of a merged visitor resolves to the profile it was merged into.
 pub const MERGED_MS: i64 = 30 * DAY_MS;
+/// The largest value of the setting `outcomeWindowDays`.
+pub const OUTCOME_WINDOW_DAYS_MAX: u32 = 365;
 /// The time in which a retry can complete a failed call that ends an alias.
 pub const ALIAS_END_RETRY_MS: i64 = DAY_MS;
 /// Maximum number of days for which a node keeps the decision log. It is shorter than [`MERGED_MS`], so that an erasure

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::try_join_all;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::{CustomerId, OptOut, TenantId};
-use proffer_engine::profile::apply::erasures::Erasure;
+use proffer_engine::profile::apply::erasures::{Erasure, former_alias_digest};
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::command::Sharing;
 use proffer_engine::profile::slots::{Slot, SlotKey};
@@ -84,6 +84,12 @@ impl LastErasures {
         let digest = self.key.digest(tenant, &customer.0);
         let at = *self.times.get(&digest)?;
         (at.plus_ms(ERASURE_SLACK_MS) >= exported_at).then_some(at)
+    }
+
+    /// Returns true if an id in an export was erased since, or is listed as a former alias of an erased customer.
+    pub fn covers(&self, exported_at: Timestamp, tenant: &TenantId, customer: &CustomerId) -> bool {
+        let as_alias = former_alias_digest(self.key.digest(tenant, &customer.0));
+        self.after(exported_at, tenant, customer).is_some() || self.times.contains_key(&as_alias)
     }
 }
 

@@ -163,8 +163,8 @@ impl ShardLeader {
             // An opt-out belongs to the id that it was sent under.
             DecisionOwner::LastPerson(into) if request.opt_out.is_none() => Error::Moved { into },
             DecisionOwner::LastPerson(_) | DecisionOwner::EarlierUser => Error::NotFound(
-                "send this outcome with the id of the customer who has its decision: this id no longer leads to that \
-                 customer, so under it the proposition"
+                "send this outcome with the id of the customer who has its decision, and without the recommendationId \
+                 if that is refused: the link to that customer has ended since, so under this id the proposition"
                     .to_owned(),
             ),
         };

@@ -272,6 +272,28 @@ async fn a_restore_gives_an_alias_the_opt_out_of_its_person_only_while_it_lacks_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restore_keeps_the_receivers_of_an_opt_out_unless_they_were_erased() {
+    let cluster = Cluster::of("received", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+    let (file, _) = take(node).await;
+
+    let [lead, ann, ben] = [0, 1, 2];
+    opt_out(node, customer(lead)).await;
+    let mut lines = export_opt_outs(node).await;
+    lines[0].sharing.given_to = vec![customer(ann), customer(ben)];
+    erase(node, ben).await;
+
+    let erasures = node.erasures(Timestamp(0), soon()).await.unwrap();
+    let disk = Arc::new(MemoryDisk::new());
+    let (ports, _) = ports(Arc::clone(&disk) as _, 93);
+    restore(ports, Cursor::new(file), Some(erasures), lines, None).await.unwrap();
+
+    let lines = export_opt_outs(&begin("received-again", &disk).await).await;
+    assert_eq!(lines[0].sharing.given_to, [customer(ann)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restore_applies_exactly_the_erasures_that_followed_the_backup_or_the_export() {
     let cluster = Cluster::of("erased-and-back", 1).await;
     let node = cluster.node(1);

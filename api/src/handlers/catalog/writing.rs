@@ -1,9 +1,10 @@
 //! Bulk writes of opt-outs and rows that have passed validation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt;
 use proffer_cluster::client::in_batches;
+use proffer_cluster::requests::Call;
 use proffer_cluster::types::error::Error;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{CustomerId, OptOut};
@@ -77,11 +78,19 @@ pub(super) async fn write_opt_outs(
     };
 
     let mut skipped = 0;
+    let mut receivers = BTreeSet::new();
     for (line, (customer, patch)) in lines.iter().zip(&mut patches) {
-        let erased_at = exported_at(line).and_then(|at| erasures.as_ref()?.after(at, ctx.tenant(), customer));
+        let since_export = erasures.as_ref().zip(exported_at(line));
+        let erased_at = since_export.and_then(|(erasures, at)| erasures.after(at, ctx.tenant(), customer));
         if erased_at.is_some() || parse_hashed_id(&customer.0).is_some() {
             skipped += usize::from(!patch.opt_outs.add.is_empty());
             patch.opt_outs.add.clear();
+        }
+        if !patch.opt_outs.add.is_empty() {
+            let is_erased =
+                |id: &CustomerId| since_export.is_some_and(|(erasures, at)| erasures.covers(at, ctx.tenant(), id));
+            let sharing = sharing_of(line);
+            receivers.extend(sharing.named_receivers().filter(|id| !is_erased(id)).cloned());
         }
     }
 
@@ -95,7 +104,20 @@ pub(super) async fn write_opt_outs(
     }
 
     let written = ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline).await;
-    written.map(|_| skipped).map_err(|error| part_written(error, kind, lines))
+    written.map_err(|error| part_written(error, kind, lines))?;
+
+    in_batches(receivers.iter().map(|receiver| create_receiver(ctx, receiver).boxed()).collect()).await?;
+    Ok(skipped)
+}
+
+/// Creates the profile of a customer in `givenTo`, so that the next export can name them too. A full quota must not fail
+/// an import of opt-outs.
+async fn create_receiver(ctx: &RequestContext, id: &CustomerId) -> Result<(), Error> {
+    let patch = ProfilePatch { creates: true, ..ProfilePatch::default() };
+    match ctx.handle().patch_profile(ctx.tenant(), id, patch, Call::until(ctx.deadline)).await {
+        Err(Error::QuotaExceeded(_)) => Ok(()),
+        created => created,
+    }
 }
 
 /// Reads `givenTo` and `inheritedFrom` of a valid line.

@@ -143,6 +143,10 @@ impl Replay<'_> {
                 self.suppress(&tenant, digest, &[opt_out], &[], exported_at);
                 self.counts.opt_outs_of_erased += 1;
             } else {
+                for receiver in sharing.named_receivers().filter(|id| !last.covers(exported_at, &tenant, id)) {
+                    let id = ProfileId { tenant: tenant.clone(), customer: receiver.clone() };
+                    self.shard(key.slot(&tenant, &receiver.0)).replay_receiver(id);
+                }
                 self.add_opt_out(ProfileId { tenant, customer }, opt_out, &sharing, exported_at);
                 self.counts.opt_outs += 1;
             }

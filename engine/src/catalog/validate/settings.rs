@@ -13,6 +13,7 @@ use crate::catalog::validate::{flow, rule};
 use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
 use crate::limits;
+use crate::limits::OUTCOME_WINDOW_DAYS_MAX;
 use crate::model::channel::Channel;
 use crate::model::offer::CountOn;
 use crate::model::placement::Placement;
@@ -44,7 +45,13 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
 
     text::check_range("mandatoryPerDay", f64::from(settings.mandatory_per_day), 0.0, 1_000.0, faults);
     text::check_reservation_seconds(Some(settings.reservation_seconds), faults);
-    text::check_range("outcomeWindowDays", f64::from(settings.outcome_window_days), 1.0, 365.0, faults);
+    text::check_range(
+        "outcomeWindowDays",
+        settings.outcome_window_days.into(),
+        1.0,
+        OUTCOME_WINDOW_DAYS_MAX.into(),
+        faults,
+    );
     text::check_range("maxSlots", f64::from(settings.max_slots), 1.0, f64::from(limits::SLOTS_MAX), faults);
     text::check_range("explainLimit", f64::from(settings.explain_limit), 0.0, f64::from(limits::EXPLAIN_MAX), faults);
     text::check_positive("fatigueHalfLifeHours", settings.fatigue_half_life_hours, limits::HALF_LIFE_HOURS_MAX, faults);

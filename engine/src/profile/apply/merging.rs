@@ -554,7 +554,10 @@ impl<L: StateReader> Draft<'_, L> {
         match profile.check_active(self.now()) {
             Ok(()) => {
                 self.forget_person(id, profile);
-                profile.interactions.get_or_insert_default().merges.change(|known| known.away = None);
+                profile.interactions.get_or_insert_default().merges.change(|known| {
+                    known.away = None;
+                    known.link_end = None;
+                });
             }
             Err(Refusal::Moving) => {}
             Err(_) => {

@@ -136,6 +136,16 @@ impl ShardState {
         None
     }
 
+    /// Creates a customer who has received an exported opt-out, so that the next export can name them too.
+    /// Call this only before replicas start.
+    pub fn replay_receiver(&mut self, id: ProfileId) {
+        let mut draft = Draft::new(&*self, self.log_time);
+        let Ok(mut profile) = draft.open_active(&id) else { return };
+        profile.note_creation(draft.now());
+        draft.store_profile(id, profile);
+        draft.finish().commit(self, &mut Vec::new());
+    }
+
     /// Adds an opt-out to `id`, without following aliases or checking quotas. Call this only before replicas start.
     /// Returns the profile that `id` is an alias of or is being merged into, which needs the opt-out too, unless it has
     /// received the opt-out from `id`. An alias passes an inherited opt-out on, and does not keep it.

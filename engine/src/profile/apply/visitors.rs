@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::keys::{CustomerId, TenantId};
-use crate::limits::{ALIAS_UNEVICTABLE_MS, VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
+use crate::limits::{ALIAS_UNEVICTABLE_MS, MERGED_MS, VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::{Caller, Evictions};
@@ -104,6 +104,8 @@ impl InteractionHistory {
         let expiries = expiries.chain(moved.iter().map(|order| order.until));
         let given = if now < opt_out_expiry { self.merges.given_opt_outs() } else { &[] };
         let expiries = expiries.chain(given.first().map(|_| opt_out_expiry));
+        let link_end = self.merges.link_end(now).filter(|end| now < end.plus_ms(MERGED_MS));
+        let expiries = expiries.chain(link_end.map(|end| end.plus_ms(MERGED_MS)));
         let until = expiries.chain(links.iter().map(EndedLink::expiry)).max()?;
 
         let mut kept = InteractionHistory::of_orders(&orders, now);
@@ -112,6 +114,7 @@ impl InteractionHistory {
         }
         kept.merges.change(|known| {
             known.ended_links = links;
+            known.link_end = link_end;
             known.given_opt_outs = given.to_vec();
         });
         kept.opt_outs.clone_from(&self.opt_outs);

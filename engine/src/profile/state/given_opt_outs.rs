@@ -14,6 +14,7 @@ use crate::profile::command::Sharing;
 use crate::profile::command::patch::SetPatch;
 use crate::profile::state::InteractionHistory;
 use crate::profile::state::merges::Merges;
+use crate::profile::state::suppression::parse_hashed_id;
 
 /// One of an id's opt-outs, and a customer who has received it or has made it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -141,5 +142,12 @@ impl Merges {
         if self.given_opt_outs().iter().any(&is_meant) {
             self.change(|known| known.given_opt_outs.retain(|given| !is_meant(given)));
         }
+    }
+}
+
+impl Sharing {
+    /// Returns the receivers that an import or a restore creates, because an export finds their ids only in their profiles.
+    pub fn named_receivers(&self) -> impl Iterator<Item = &CustomerId> {
+        self.given_to.iter().filter(|id| !id.is_visitor() && parse_hashed_id(&id.0).is_none())
     }
 }

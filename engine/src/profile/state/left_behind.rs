@@ -53,7 +53,8 @@ impl Profile {
 
         // The id's shard refuses the call while its profile is sealed.
         let is_sealed = merges.sealed().is_some();
-        if is_sealed || merges.last_link_end(now) <= at || self.offer_facts().has_decision(decision) {
+        let is_after_link = merges.link_end(now).is_none_or(|end| end <= at);
+        if is_sealed || is_after_link || self.offer_facts().has_decision(decision) {
             return DecisionOwner::Current;
         }
         let last = self.away().filter(|link| link.is_listed(now) && !is_earlier(link));
@@ -307,11 +308,6 @@ impl Merges {
         });
     }
 
-    /// Returns the time at which the id's last link has ended; 0 if none has, or if its record has expired.
-    fn last_link_end(&self, now: Timestamp) -> Timestamp {
-        self.all_ended_links(now).last().map_or(Timestamp(0), |link| link.span.until)
-    }
-
     /// Notes that the id begins a link to `into`. That link continues the last one only if both lead to one person.
     /// Returns its [`Away::user_since`].
     pub(crate) fn begin_link(&mut self, into: &CustomerId, now: Timestamp) -> Timestamp {
@@ -320,7 +316,7 @@ impl Merges {
         }
 
         self.change(|known| known.moved_orders.iter_mut().for_each(|order| order.is_of_last_link = false));
-        self.last_link_end(now)
+        self.link_end(now).unwrap_or_default()
     }
 
     /// Returns the record of an order that went to another profile. O(log orders).

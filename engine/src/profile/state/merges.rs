@@ -9,13 +9,13 @@ use crate::collections::SortDyn;
 use crate::keys::{CustomerId, OptOut};
 use crate::limits::{
     ALIAS_END_RETRY_MS, ERASED_ORDERS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MERGED_IDS_MAX, MERGED_MS,
-    MERGES_PER_PROFILE,
+    MERGES_PER_PROFILE, OUTCOME_WINDOW_DAYS_MAX,
 };
 use crate::profile::command::trust::Trust;
 use crate::profile::state::given_opt_outs::GivenOptOut;
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
-use crate::time::{Span, Timestamp};
+use crate::time::{DAY_MS, Span, Timestamp};
 
 /// The permanent id of one merge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -32,6 +32,8 @@ pub(crate) struct Known {
     pub(crate) arrivals: Vec<Arrival>,
     /// The id's links before `away`, oldest first.
     pub(crate) ended_links: Vec<EndedLink>,
+    /// The end of the id's last link, for as long as an earlier decision can get outcomes.
+    pub(crate) link_end: Option<Timestamp>,
     /// The ids under which the decision log has this customer's earlier records.
     pub(crate) former_ids: Vec<LoggedId>,
     /// True if the profile is a [suppression](super::suppression).
@@ -230,6 +232,23 @@ impl Merges {
 
     pub(crate) fn ended_links(&self) -> &[EndedLink] {
         self.0.as_ref().map_or(&[], |known| &known.ended_links)
+    }
+
+    /// Returns the time at which the id's last link has ended; `None` if none has within the longest outcome window.
+    pub(crate) fn link_end(&self, now: Timestamp) -> Option<Timestamp> {
+        // A link may have expired since the profile's last command.
+        match self.away() {
+            Some(&Away { leaving: Leaving::Gone(until, _), .. }) if until <= now => Some(until),
+            Some(_) | None => self.stored_link_end(),
+        }
+    }
+
+    pub(super) fn stored_link_end(&self) -> Option<Timestamp> {
+        self.0.as_ref()?.link_end
+    }
+
+    pub(super) fn has_only_link_end(&self) -> bool {
+        self.0.as_deref().is_some_and(|known| *known == Known { link_end: known.link_end, ..Known::default() })
     }
 
     /// Returns the merges of the id's links before [`Merges::away`].
@@ -436,6 +455,7 @@ impl Merges {
         known.arrivals.retain(|arrival| arrival.expiry().is_none_or(|expiry| now < expiry));
         known.former_ids.retain(|id| now < id.through.plus_ms(MERGED_MS));
         known.ended_links.retain(|link| now < link.expiry());
+        known.link_end.take_if(|end| last_outcome_time(*end) <= now);
         known.returning.take_if(|(_, until)| *until <= now);
         known.erased_orders.retain(|order| now < order.until);
         known.moved_orders.retain(|order| now < order.until);
@@ -449,7 +469,8 @@ impl Merges {
         let erased = self.erased_orders().iter().map(|order| order.until);
         let orders = erased.chain(self.moved_orders().iter().map(|order| order.until));
         let returning = self.0.iter().flat_map(|known| &known.returning).map(|(_, until)| *until);
-        let links = self.ended_links().iter().map(EndedLink::expiry).chain(gone).chain(returning);
+        let link_end = self.stored_link_end().map(last_outcome_time);
+        let links = self.ended_links().iter().map(EndedLink::expiry).chain(gone).chain(returning).chain(link_end);
         self.arrivals().iter().filter_map(Arrival::expiry).chain(former).chain(orders).chain(links).min()
     }
 
@@ -512,12 +533,18 @@ impl Profile {
     }
 }
 
+/// Returns the time from which a decision that was made at `decided_at` gets no outcomes, whatever the settings.
+fn last_outcome_time(decided_at: Timestamp) -> Timestamp {
+    decided_at.plus_ms(i64::from(OUTCOME_WINDOW_DAYS_MAX) * DAY_MS)
+}
+
 /// Ends an alias, and restores the id's own opt-outs.
 pub(crate) fn unlink(profile: &mut Profile, at: Timestamp) {
     let Some(InteractionHistory { merges, opt_outs, .. }) = profile.interactions.as_deref_mut() else { return };
-    let Some(Away { leaving, .. }) = merges.0.as_mut().and_then(|known| known.away.as_mut()) else { return };
-    if let Leaving::Gone(until, kept) = leaving {
-        (*opt_outs, *leaving) =
-            (std::mem::take(kept), Leaving::Unlinked { until: at.plus_ms(MERGED_MS).min(*until), at });
-    }
+    let Some(Known { away: Some(away), link_end, .. }) = merges.0.as_deref_mut() else { return };
+    let Leaving::Gone(until, kept) = &mut away.leaving else { return };
+
+    *opt_outs = std::mem::take(kept);
+    *link_end = Some(at.min(*until));
+    away.leaving = Leaving::Unlinked { until: at.plus_ms(MERGED_MS).min(*until), at };
 }

@@ -257,13 +257,16 @@ impl Profile {
 
     /// Copies the ended links and the moved orders of the `replaced` profile into this suppression.
     pub(crate) fn keep_links_of(&mut self, replaced: &Profile) {
-        let has_links = |merges: &&Merges| !merges.ended_links().is_empty() || !merges.moved_orders().is_empty();
+        let has_links = |merges: &&Merges| {
+            !merges.ended_links().is_empty() || !merges.moved_orders().is_empty() || merges.stored_link_end().is_some()
+        };
         let Some(earlier) = replaced.merges().filter(has_links) else { return };
 
         let merges = &mut self.interactions.get_or_insert_default().merges;
         merges.add_moved_orders(earlier.moved_orders().iter().copied());
         merges.change(|known| {
             known.ended_links = earlier.ended_links().to_vec();
+            known.link_end = earlier.stored_link_end();
             known.is_erased = true;
         });
     }
@@ -276,8 +279,12 @@ impl Profile {
         self.merges().map_or(&[], Merges::erased_orders)
     }
 
-    /// Makes a suppression an ordinary profile once it has other data, or nothing left to keep.
+    /// Makes a suppression an ordinary profile once it has other data, or nothing left to keep. A profile that has
+    /// nothing but the end of a link becomes a suppression, so that it is no customer and does not store its id.
     pub(super) fn tidy_suppression(&mut self) {
+        if self.merges().is_some_and(Merges::has_only_link_end) && self.opt_outs().is_empty() {
+            self.interactions.get_or_insert_default().merges.change(|known| known.is_erased = true);
+        }
         if self.is_suppression() && *self != self.to_suppression(self.erased_orders()) {
             self.interactions.get_or_insert_default().merges.change(|known| known.is_erased = false);
         }

@@ -98,7 +98,9 @@ impl Profile {
         for write in source.write_times().iter().filter(|write| !stored.contains(&write.name)) {
             self.put_write_time(*write);
         }
-        self.written_at = self.written_at.max(source.written_at);
+        if !source.attributes.is_empty() || !self.was_written() {
+            self.written_at = self.written_at.max(source.written_at);
+        }
     }
 
     /// Drops the older half of the write times if there are too many. The shared time then covers their attributes.

@@ -348,6 +348,47 @@ async fn the_next_user_of_a_device_gets_no_outcome_of_an_earlier_decision_but_it
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_decision_stays_with_its_person_however_long_the_link_has_lasted() {
+    let days = |count: u64| Duration::from_secs(count * 86_400);
+    let cases = [("lead", 40, 0), ("lead", 40, 60), (DEVICE, 29, 2), (DEVICE, 29, 30)];
+
+    for ((id, linked_days, later_days), next) in
+        cases.into_iter().flat_map(|case| ["nobody", "arrival", "sign-in"].map(|next| (case, next)))
+    {
+        let shop = Shop::open().await;
+        link(&shop, id, "ann").await;
+        shop.node.clock.advance(days(linked_days));
+        let decision = shop.recommend(id).await;
+        shop.show(&decision).await;
+
+        // A device's link ends by its expiry.
+        shop.node.clock.advance(Duration::from_secs(1));
+        if id != DEVICE {
+            delete(&shop, "lead/alias").await;
+        }
+        shop.node.clock.advance(days(later_days));
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        if later_days > 30 {
+            assert_eq!(status(&shop, "GET", &format!("profiles/{id}"), Value::Null).await, 404);
+        }
+
+        match next {
+            "arrival" => link(&shop, "visitor:web:other", id).await,
+            "sign-in" => link(&shop, id, "ben").await,
+            _ => {}
+        }
+
+        let token = &decision["recommendationId"];
+        let click = json!({"customerId": id, "recommendationId": token, "rank": 1, "outcome": "click"});
+        let click = with(click, json!({"idempotencyKey": "click"}));
+        assert_eq!(status(&shop, "POST", "respond", click).await, 404, "{id}, {later_days} days later, {next}");
+
+        // A new decision belongs to the id's present user.
+        shop.show(&shop.recommend(id).await).await;
+    }
+}
+
 /// Returns a shop in which Ann was wrongly merged into Ben, and `id` into Ann before or after that.
 async fn after_wrong_merge(id: &str, is_before: bool) -> Shop {
     let shop = Shop::open().await;
@@ -487,6 +528,24 @@ async fn a_merged_id_keeps_the_opt_out_that_its_person_has_lifted_after_a_move()
 
         delete(&shop, "lead/alias").await;
         assert_eq!([is_out(&shop, "lead").await, is_out(&shop, "ann").await], [true, false], "{files:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_in_holds_after_two_moves_of_a_customer_without_data() {
+    for days in [0, 31] {
+        let shop = Shop::open().await;
+        opt_out(&shop, DEVICE).await;
+        link(&shop, DEVICE, "ann").await;
+        delete(&shop, "ann/opt-outs").await;
+        shop.node.clock.advance(Duration::from_secs(days * 86_400));
+        tokio::time::sleep(Duration::from_secs(60)).await;
+
+        let files = ["opt-outs"; 2];
+        let shop = move_tenant(&move_tenant(&shop, files).await, files).await;
+        assert!(is_out(&shop, DEVICE).await);
+        link(&shop, DEVICE, "ann").await;
+        assert!(!is_out(&shop, "ann").await, "after {days} days");
     }
 }
 

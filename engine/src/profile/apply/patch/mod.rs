@@ -45,8 +45,13 @@ impl<L: StateReader> Draft<'_, L> {
         let mut names = Names::of(self.reader(), tenant);
         let mut values = patch.attributes.read().ok_or_else(damaged)?;
         values.iter_mut().for_each(|(_, value)| *value = value.shortened(names.words()));
+        let had_opt_outs = !profile.opt_outs().is_empty() && !profile.is_suppression();
         self.patch_profile(&mut profile, patch, values, &mut names)?;
 
+        // An export can name the receiver of an opt-out only while that customer has a profile.
+        if had_opt_outs && profile.opt_outs().is_empty() && !customer.is_visitor() {
+            profile.note_creation(self.now());
+        }
         self.writes.texts = names.fresh();
         self.store_profile(id, profile);
         Ok(())
