@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::keys::{CustomerId, OptOut, TenantId};
 use proffer_engine::profile::apply::merging::Unmergeable;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::trust::Trust;
@@ -125,7 +125,8 @@ impl Handle {
     }
 
     /// Has `id` remember the opt-outs and orders that it has shared with other customers in the tenant that it was exported
-    /// from. The receivers get none of them. An alias passes an inherited opt-out on to its person. Idempotent.
+    /// from. The receivers get none of them. An inherited opt-out also goes to its origin, and an alias passes it on to its
+    /// person. Idempotent.
     ///
     /// # Errors
     /// [`Error::Moved`] if the id has opt-outs of its own and leads to another customer; and see [`Error`].
@@ -136,14 +137,38 @@ impl Handle {
         left: LeftBehind,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let is_inherited = sharing.inherited_from.is_some();
+        let origin = sharing.inherited_from.clone();
         let step = MergeStep::Import { sharing, left };
-        match self.take_step(tenant, id, MergeId::default(), step.clone(), deadline).await {
-            Err(Error::Moved { into }) if is_inherited => {
-                self.take_step(tenant, &into, MergeId::default(), step, deadline).await
+
+        // A merge does not pass an inherited opt-out back, so its origin gets it now, in case that line is missing.
+        for holder in origin.iter().chain([id]) {
+            match self.take_step(tenant, holder, MergeId::default(), step.clone(), deadline).await {
+                Err(Error::Moved { into }) if origin.is_some() => {
+                    self.take_step(tenant, &into, MergeId::default(), step.clone(), deadline).await?
+                }
+                imported => imported?,
             }
-            imported => imported,
         }
+        Ok(())
+    }
+
+    /// Stores the opt-outs of an erased id under its keyed hash. Returns false, and stores nothing, if the id is in use again.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn suppress_erased(
+        &self,
+        tenant: &TenantId,
+        id: &CustomerId,
+        opt_outs: &[OptOut],
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        if self.find_profile(tenant, id, deadline).await?.exists() {
+            return Ok(false);
+        }
+
+        let step = MergeStep::Suppress { person: id.clone(), opt_outs: opt_outs.to_vec(), orders: Vec::new() };
+        self.take_step(tenant, id, MergeId::default(), step, deadline).await.map(|()| true)
     }
 
     /// Lifts the opt-outs that an alias and its parents keep, after `patch` was accepted under the alias `id`.

@@ -86,10 +86,13 @@ impl LastErasures {
         (at.plus_ms(ERASURE_SLACK_MS) >= exported_at).then_some(at)
     }
 
-    /// Returns true if an id in an export was erased since, or is listed as a former alias of an erased customer.
-    pub fn covers(&self, exported_at: Timestamp, tenant: &TenantId, customer: &CustomerId) -> bool {
-        let as_alias = former_alias_digest(self.key.digest(tenant, &customer.0));
-        self.after(exported_at, tenant, customer).is_some() || self.times.contains_key(&as_alias)
+    /// Returns `sharing` without the ids that were erased since its export, or are former aliases of an erased customer.
+    pub fn without_erased(&self, exported_at: Timestamp, tenant: &TenantId, sharing: &Sharing) -> Sharing {
+        sharing.filter_map(|id| {
+            let as_alias = former_alias_digest(self.key.digest(tenant, &id.0));
+            let is_erased = self.after(exported_at, tenant, id).is_some() || self.times.contains_key(&as_alias);
+            (!is_erased).then(|| id.clone())
+        })
     }
 }
 

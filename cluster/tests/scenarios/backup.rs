@@ -294,6 +294,34 @@ async fn a_restore_keeps_the_receivers_of_an_opt_out_unless_they_were_erased() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_older_export_does_not_keep_a_newer_opt_out_from_its_former_receiver() {
+    let cluster = Cluster::of("renewed", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+    let (before_both, _) = take(node).await;
+
+    let [lead, ann] = [0, 1];
+    opt_out(node, customer(lead)).await;
+    let mut older = export_opt_outs(node).await;
+    older[0].sharing.given_to = vec![customer(ann)];
+
+    sleep(Duration::from_secs(60)).await;
+    opt_out(node, customer(lead)).await;
+    let (after_both, _) = take(node).await;
+    let newest_first = [export_opt_outs(node).await, older.clone()].concat();
+
+    for (name, file, lines) in [("renewed-before", before_both, newest_first), ("renewed-after", after_both, older)] {
+        let disk = Arc::new(MemoryDisk::new());
+        let (ports, _) = ports(Arc::clone(&disk) as _, 93);
+        restore(ports, Cursor::new(file), None, lines, None).await.unwrap();
+
+        let other = begin(name, &disk).await;
+        run_steps(&other, [lead, ann], &["Ma"]).await;
+        assert!(is_opted_out(&other, ann).await, "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restore_applies_exactly_the_erasures_that_followed_the_backup_or_the_export() {
     let cluster = Cluster::of("erased-and-back", 1).await;
     let node = cluster.node(1);

@@ -165,7 +165,7 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_bring_no_erased_cu
     assert!(again.contains("an earlier restore left opt-outs in"), "{again}");
     let copy = output.split(' ').find_map(|word| word.lines().next()?.strip_suffix("opt-outs.ndjson.")).unwrap();
     let output = run(root.path(), &restored.url, &format!("import {copy}opt-outs.ndjson"));
-    assert!(output.contains("opt-outs written: 3") && output.contains("were erased: 1"), "{output}");
+    assert!(output.contains("opt-outs written: 4"), "{output}");
     assert!(restored.client().get("/profiles/ben").await.is_err());
     assert_eq!(run(root.path(), &restored.url, "export opt-outs").lines().count(), 4);
 }

@@ -62,7 +62,7 @@ impl OptOuts {
     }
 }
 
-/// Writes opt-outs. Returns the number of lines that were skipped because their customer was erased.
+/// Writes opt-outs. Returns the number of lines that were skipped because they have only the hash of an erased id.
 pub(super) async fn write_opt_outs(
     ctx: &RequestContext,
     opt_outs: OptOuts,
@@ -77,26 +77,35 @@ pub(super) async fn write_opt_outs(
         None => None,
     };
 
+    let since_export = |line: &Line| erasures.as_ref().zip(exported_at(line));
+    let sharings = Vec::from_iter(lines.iter().map(|line| match since_export(line) {
+        Some((erasures, at)) => erasures.without_erased(at, ctx.tenant(), &sharing_of(line)),
+        None => sharing_of(line),
+    }));
+
     let mut skipped = 0;
     let mut receivers = BTreeSet::new();
-    for (line, (customer, patch)) in lines.iter().zip(&mut patches) {
-        let since_export = erasures.as_ref().zip(exported_at(line));
-        let erased_at = since_export.and_then(|(erasures, at)| erasures.after(at, ctx.tenant(), customer));
-        if erased_at.is_some() || parse_hashed_id(&customer.0).is_some() {
-            skipped += usize::from(!patch.opt_outs.add.is_empty());
-            patch.opt_outs.add.clear();
+    let mut suppressions = Vec::new();
+    for ((line, sharing), (customer, patch)) in lines.iter().zip(&sharings).zip(&mut patches) {
+        if patch.opt_outs.add.is_empty() {
+            continue;
         }
-        if !patch.opt_outs.add.is_empty() {
-            let is_erased =
-                |id: &CustomerId| since_export.is_some_and(|(erasures, at)| erasures.covers(at, ctx.tenant(), id));
-            let sharing = sharing_of(line);
-            receivers.extend(sharing.named_receivers().filter(|id| !is_erased(id)).cloned());
+
+        let erased_at = since_export(line).and_then(|(erasures, at)| erasures.after(at, ctx.tenant(), customer));
+        if parse_hashed_id(&customer.0).is_some() {
+            skipped += 1;
+            patch.opt_outs.add.clear();
+        } else if erased_at.is_some() {
+            suppressions.push(keep_suppressed(ctx, customer, patch).boxed());
+        } else {
+            receivers.extend(sharing.named_receivers());
         }
     }
+    in_batches(suppressions).await?;
 
     // An alias passes an inherited opt-out on to its person, whose own line must come first because it says more.
     for is_inherited in [false, true] {
-        let of_lines = lines.iter().map(sharing_of).zip(&mut patches);
+        let of_lines = sharings.iter().cloned().zip(&mut patches);
         let shared = of_lines
             .filter(|(sharing, _)| *sharing != Sharing::default() && sharing.inherited_from.is_some() == is_inherited);
         let writes = shared.map(|(sharing, (customer, patch))| keep_shared(ctx, (customer, sharing), patch).boxed());
@@ -108,6 +117,15 @@ pub(super) async fn write_opt_outs(
 
     in_batches(receivers.iter().map(|receiver| create_receiver(ctx, receiver).boxed()).collect()).await?;
     Ok(skipped)
+}
+
+/// Stores the opt-outs of `patch` without the erased `id`, and removes them from the patch. If the id is in use again,
+/// they stay in the patch.
+async fn keep_suppressed(ctx: &RequestContext, id: &CustomerId, patch: &mut ProfilePatch) -> Result<(), Error> {
+    if ctx.handle().suppress_erased(ctx.tenant(), id, &patch.opt_outs.add, ctx.deadline).await? {
+        patch.opt_outs.add.clear();
+    }
+    Ok(())
 }
 
 /// Creates the profile of a customer in `givenTo`, so that the next export can name them too. A full quota must not fail
@@ -125,7 +143,9 @@ fn sharing_of(line: &Line) -> Sharing {
     let members = line.members();
     let listed = members.get("givenTo").and_then(Value::as_list).unwrap_or_default();
     let given_to = listed.iter().filter_map(Value::as_text).map(CustomerId::new).collect();
-    Sharing { given_to, inherited_from: members.get("inheritedFrom").and_then(Value::as_text).map(CustomerId::new) }
+    let inherited_from =
+        members.get("inheritedFrom").and_then(Value::as_text).filter(|id| parse_hashed_id(id).is_none());
+    Sharing { given_to, inherited_from: inherited_from.map(CustomerId::new) }
 }
 
 /// Gives `id` the opt-outs of `patch` as ones that it shares with other customers, and removes them from the patch.
@@ -135,6 +155,10 @@ async fn keep_shared(
     (id, sharing): (&CustomerId, Sharing),
     patch: &mut ProfilePatch,
 ) -> Result<(), Error> {
+    if patch.opt_outs.add.is_empty() {
+        return Ok(());
+    }
+
     let mut left = LeftBehind::default();
     left.opt_outs.clone_from(&patch.opt_outs.add);
 

@@ -119,7 +119,7 @@ async fn the_pages_of_a_large_export_list_each_opt_out_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_import_of_an_export_skips_only_customers_who_were_erased_after_it() {
+async fn an_import_of_an_export_keeps_only_the_hash_of_a_customer_who_was_erased_after_it() {
     let shop = Shop::plain().await;
     shop.opt_out("ann", "all", None).await;
     let lines = shop.exported().await;
@@ -127,6 +127,7 @@ async fn an_import_of_an_export_skips_only_customers_who_were_erased_after_it() 
     shop.node.ok("DELETE", "/api/v1/profiles/ann/opt-outs", "").await;
     shop.import_opt_outs(&lines).await;
     assert_eq!(shop.node.call("GET", "/api/v1/profiles/ann", "").await.status, 404);
+    assert!(shop.exported().await[0]["customerId"].as_str().unwrap().starts_with("erased:"));
     shop.import_opt_outs(&[with(lines[0].clone(), &json!({"exportedAt": "2026-06-01T12:01:00Z"}))]).await;
     assert_eq!(shop.opt_outs("ann").await, ["all"]);
     let undated = json!({"opt-outs": [{"customerId": "ann", "exportedAt": "today"}]}).to_string();

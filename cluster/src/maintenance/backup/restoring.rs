@@ -5,7 +5,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use proffer_engine::catalog::Catalog;
-use proffer_engine::keys::{OptOut, TenantId};
+use proffer_engine::keys::{CustomerId, OptOut, TenantId};
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, Erasure, former_alias_digest};
 use proffer_engine::profile::command::Sharing;
 use proffer_engine::profile::slots::{Slot, SlotKey};
@@ -123,7 +123,7 @@ impl Replay<'_> {
     }
 
     /// Adds exported opt-outs. Those of erased customers become suppressions.
-    fn add_opt_outs(&mut self, lines: Vec<ExportedOptOut>, erasures: Vec<Erasure>) {
+    fn add_opt_outs(&mut self, mut lines: Vec<ExportedOptOut>, erasures: Vec<Erasure>) {
         let key = self.key;
         let catalog = self.catalog;
         let mut last = LastErasures::new(key);
@@ -131,6 +131,8 @@ impl Replay<'_> {
         // An export may be older than the backup.
         last.add(self.states.iter().flat_map(|state| state.erasures(Timestamp(0), usize::MAX).0));
 
+        // The newest line says who has received an opt-out. An alias's copy of a line says less than the line.
+        lines.sort_by_key(|line| (line.sharing.inherited_from.is_some(), line.exported_at));
         for line in lines {
             let Some(opt_out) = catalog.tenant(&line.tenant).and_then(|tenant| line.resolve(tenant)) else {
                 self.counts.opt_outs_of_unknown += 1;
@@ -143,11 +145,14 @@ impl Replay<'_> {
                 self.suppress(&tenant, digest, &[opt_out], &[], exported_at);
                 self.counts.opt_outs_of_erased += 1;
             } else {
-                for receiver in sharing.named_receivers().filter(|id| !last.covers(exported_at, &tenant, id)) {
-                    let id = ProfileId { tenant: tenant.clone(), customer: receiver.clone() };
-                    self.shard(key.slot(&tenant, &receiver.0)).replay_receiver(id);
+                let sharing = last.without_erased(exported_at, &tenant, &sharing);
+                let profile_id = |id: &CustomerId| ProfileId { tenant: tenant.clone(), customer: id.clone() };
+                for receiver in sharing.named_receivers() {
+                    self.shard(key.slot(&tenant, &receiver.0)).replay_receiver(profile_id(receiver));
                 }
-                self.add_opt_out(ProfileId { tenant, customer }, opt_out, &sharing, exported_at);
+                for holder in sharing.inherited_from.iter().chain([&customer]) {
+                    self.add_opt_out(profile_id(holder), opt_out, &sharing, exported_at);
+                }
                 self.counts.opt_outs += 1;
             }
         }

@@ -305,7 +305,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
             MergeStep::Unlink if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
             MergeStep::Unlink => unlink(&mut profile, self.now()),
-            MergeStep::Suppress { orders, .. } if id.customer.is_visitor() => {
+            MergeStep::Suppress { person, orders, .. } if id.customer.is_visitor() && *person != id.customer => {
                 if left_by == Some(merge.merge) {
                     self.forget_link(&id, &mut profile, orders);
                 }

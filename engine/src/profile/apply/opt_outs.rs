@@ -170,9 +170,16 @@ impl ShardState {
         let passes_on = away.is_some_and(|away| matches!(away.leaving, Leaving::Gone(..)));
         let target = away.map(|away| ProfileId { tenant: id.tenant.clone(), customer: away.into.clone() });
 
-        if sharing.inherited_from.is_none() || !passes_on && !profile.own_opt_outs().contains(&opt_out) {
-            let sharing = draft.digests_of_sharing(&id, sharing);
-            profile.interactions.get_or_insert_default().bar_shared(opt_out, &sharing);
+        let is_own = sharing.inherited_from.is_none();
+        let is_known = profile.own_opt_outs().contains(&opt_out);
+        let is_inherited = profile.merges().is_some_and(|merges| merges.is_inherited(opt_out));
+        let sharing = draft.digests_of_sharing(&id, sharing);
+        let history = profile.interactions.get_or_insert_default();
+        if is_own && is_known && !is_inherited && exported_at <= now {
+            // The id may have opted out again between the export and the backup.
+            history.narrow_receivers(opt_out, &sharing.given_to);
+        } else if is_own || !passes_on && !is_known {
+            history.bar_shared(opt_out, &sharing);
         }
         draft.store_profile(id, profile);
         let caller = Caller { idle_seconds: quotas.visitor_idle_seconds, ..Caller::default() };

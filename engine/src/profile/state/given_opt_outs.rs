@@ -27,10 +27,10 @@ pub(crate) struct GivenOptOut {
 }
 
 impl InteractionHistory {
-    /// Returns the opt-outs that a person has not received from this id. `ids` has the keyed hashes of the person's ids.
+    /// Returns the opt-outs that a person has neither received from this id nor passed to it. `ids` has the keyed hashes of the person's ids.
     /// O(opt-outs · receivers).
     pub fn opt_outs_for(&self, ids: &[u64]) -> Vec<OptOut> {
-        let given = self.merges.given_opt_outs().iter().filter(|given| !given.is_origin && ids.contains(&given.person));
+        let given = self.merges.given_opt_outs().iter().filter(|given| ids.contains(&given.person));
         let received = Vec::from_iter(given.map(|given| given.opt_out));
         self.opt_outs.iter().copied().filter(|opt_out| !received.contains(opt_out)).collect()
     }
@@ -70,6 +70,13 @@ impl InteractionHistory {
         let receivers = sharing.given_to.iter().map(|&person| GivenOptOut { opt_out, person, is_origin: false });
         let origin = sharing.inherited_from.map(|person| GivenOptOut { opt_out, person, is_origin: true });
         self.merges.add_given(receivers.chain(origin));
+    }
+
+    /// Forgets the receivers of an opt-out that are not `listed`. Either list may be the older one, and a customer who is
+    /// missing from the newer one has not received the id's latest opt-out.
+    pub(crate) fn narrow_receivers(&mut self, opt_out: OptOut, listed: &[u64]) {
+        self.merges
+            .forget_given(|given| given.opt_out == opt_out && !given.is_origin && !listed.contains(&given.person));
     }
 
     /// Removes the id's own opt-outs that `patch` clears or removes, except those that are `kept`.

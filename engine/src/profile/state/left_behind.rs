@@ -185,11 +185,14 @@ impl<L: StateReader> Draft<'_, L> {
         // An opt-out that the id has may be newer than the export, and then the person has not received it.
         let is_inherited = |opt_out| profile.merges().is_some_and(|merges| merges.is_inherited(opt_out));
         let is_new = |opt_out: &OptOut| !profile.own_opt_outs().contains(opt_out) || is_own && is_inherited(*opt_out);
-        let opt_outs = Vec::from_iter(left.opt_outs.iter().copied().filter(is_new));
+        let (new, known): (Vec<_>, Vec<_>) = left.opt_outs.iter().copied().partition(is_new);
 
         let sharing = self.digests_of_sharing(id, sharing);
         let history = profile.interactions.get_or_insert_default();
-        opt_outs.iter().for_each(|opt_out| history.bar_shared(*opt_out, &sharing));
+        new.iter().for_each(|opt_out| history.bar_shared(*opt_out, &sharing));
+        if is_own {
+            known.iter().for_each(|opt_out| history.narrow_receivers(*opt_out, &sharing.given_to));
+        }
 
         if !history.merges.has_room_for_orders(left.orders.iter().map(|(hash, _)| *hash), ERASED_ORDERS_PER_PROFILE) {
             return Err(OrderError::TooManyMoved.into());

@@ -19,8 +19,8 @@ pub struct Imported {
     /// Number of lines that did not create a new entity.
     pub updated: usize,
     /// Number of lines in `updated` that equal the stored entity, and so are not written. For history, the lines that
-    /// add nothing; a dry run finds only the events that no metric counts. For opt-outs, the lines whose customer was
-    /// erased after `exportedAt`; a dry run does not find them.
+    /// add nothing; a dry run finds only the events that no metric counts. For opt-outs, the lines that
+    /// `skipErased` skips; a dry run does not count them.
     pub unchanged: usize,
     /// Number of entities that `prune` deletes.
     #[serde(default)]

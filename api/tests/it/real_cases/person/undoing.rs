@@ -549,6 +549,31 @@ async fn an_opt_in_holds_after_two_moves_of_a_customer_without_data() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_later_export_tells_that_a_person_has_not_received_the_latest_opt_out() {
+    for receivers in [["ann", "ben"], ["ben", "ann"]] {
+        let shop = Shop::open().await;
+        for receiver in receivers {
+            shop.post("import/opt-outs", json!({"customerId": DEVICE, "givenTo": [receiver]})).await;
+        }
+
+        link(&shop, DEVICE, "ann").await;
+        assert!(is_out(&shop, "ann").await, "{receivers:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_inherited_opt_out_does_not_return_to_the_person_who_has_lifted_it() {
+    let shop = Shop::open().await;
+    opt_out(&shop, "ann").await;
+    link(&shop, "lead", "ann").await;
+
+    let shop = move_tenant(&shop, ["opt-outs"; 2]).await;
+    delete(&shop, "ann/opt-outs").await;
+    link(&shop, "lead", "ann").await;
+    assert!(!is_out(&shop, "ann").await);
+}
+
 /// Returns a shop in which `card` leads to Ben through Ann, and these ids have opted out.
 async fn with_chain(opted_out: &[&str]) -> Shop {
     let shop = after_wrong_merge("card", true).await;
