@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::try_join_all;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::{CustomerId, OptOut, TenantId};
-use proffer_engine::profile::apply::erasures::{Erasure, former_alias_digest};
+use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::command::Sharing;
 use proffer_engine::profile::slots::{Slot, SlotKey};
@@ -86,13 +86,9 @@ impl LastErasures {
         (at.plus_ms(ERASURE_SLACK_MS) >= exported_at).then_some(at)
     }
 
-    /// Returns `sharing` without the ids that were erased since its export, or are former aliases of an erased customer.
+    /// Returns `sharing` without the ids that were erased since its export.
     pub fn without_erased(&self, exported_at: Timestamp, tenant: &TenantId, sharing: &Sharing) -> Sharing {
-        sharing.filter_map(|id| {
-            let as_alias = former_alias_digest(self.key.digest(tenant, &id.0));
-            let is_erased = self.after(exported_at, tenant, id).is_some() || self.times.contains_key(&as_alias);
-            (!is_erased).then(|| id.clone())
-        })
+        sharing.filter_map(|id| self.after(exported_at, tenant, id).is_none().then(|| id.clone()))
     }
 }
 

@@ -294,6 +294,27 @@ async fn a_restore_keeps_the_receivers_of_an_opt_out_unless_they_were_erased() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restore_keeps_the_receivers_of_an_erased_ids_opt_out() {
+    let cluster = Cluster::of("erased-giver", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+
+    let [lead, ann] = [0, 1];
+    opt_out(node, customer(lead)).await;
+    run_steps(node, [lead, ann], &["Ma", "Ua"]).await;
+    erase(node, lead).await;
+    let (file, _) = take(node).await;
+    let lines = export_opt_outs(node).await;
+
+    let disk = Arc::new(MemoryDisk::new());
+    let (ports, _) = ports(Arc::clone(&disk) as _, 93);
+    restore(ports, Cursor::new(file), None, lines, None).await.unwrap();
+
+    let lines = export_opt_outs(&begin("erased-giver-again", &disk).await).await;
+    assert!(lines.iter().any(|line| line.sharing.given_to == [customer(ann)]), "{lines:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_older_export_does_not_keep_a_newer_opt_out_from_its_former_receiver() {
     let cluster = Cluster::of("renewed", 1).await;
     let node = cluster.node(1);

@@ -87,7 +87,7 @@ impl Replay<'_> {
             self.counts.left_out += state.erase_where(is_erased);
         }
         for (id, opt_outs, orders) in of_aliases {
-            self.suppress(&id.tenant, digest(&id), &opt_outs, &orders, taken_at);
+            self.suppress(&id.tenant, digest(&id), (&opt_outs, &[]), &orders, taken_at);
         }
 
         // The entries of older files name no tenant.
@@ -97,8 +97,16 @@ impl Replay<'_> {
     }
 
     /// Adds opt-outs and erased orders to the id with the keyed hash `digest`, without storing that id anew.
-    fn suppress(&mut self, tenant: &TenantId, digest: u64, opt_outs: &[OptOut], orders: &[ErasedOrder], at: Timestamp) {
-        let Some(id) = self.shard(Slot::of(digest)).replay_suppression(tenant, digest, opt_outs, orders) else {
+    fn suppress(
+        &mut self,
+        tenant: &TenantId,
+        digest: u64,
+        (opt_outs, given_to): (&[OptOut], &[CustomerId]),
+        orders: &[ErasedOrder],
+        at: Timestamp,
+    ) {
+        let Some(id) = self.shard(Slot::of(digest)).replay_suppression(tenant, digest, (opt_outs, given_to), orders)
+        else {
             return;
         };
         for opt_out in opt_outs {
@@ -142,7 +150,7 @@ impl Replay<'_> {
             let ExportedOptOut { tenant, customer, exported_at, sharing, .. } = line;
             let erased_since = last.after(exported_at, &tenant, &customer).map(|_| key.digest(&tenant, &customer.0));
             if let Some(digest) = parse_hashed_id(&customer.0).or(erased_since) {
-                self.suppress(&tenant, digest, &[opt_out], &[], exported_at);
+                self.suppress(&tenant, digest, (&[opt_out], &sharing.given_to), &[], exported_at);
                 self.counts.opt_outs_of_erased += 1;
             } else {
                 let sharing = last.without_erased(exported_at, &tenant, &sharing);

@@ -633,7 +633,9 @@ impl<L: StateReader> Draft<'_, L> {
         orders: &[ErasedOrder],
     ) {
         let state = profile.check_active(self.now());
-        if profile.is_empty() || state == Err(Refusal::Moved { into: person.clone() }) {
+        let is_hashed = self.reader().profile(id).is_some_and(|stored| stored.is_suppression());
+        let is_unused = profile.is_empty() || is_hashed && profile.has_only_link_end();
+        if is_unused || state == Err(Refusal::Moved { into: person.clone() }) {
             // The alias inherits the orders of its link as erased orders.
             let merges = &mut profile.interactions.get_or_insert_default().merges;
             merges.change(|known| known.moved_orders.retain(|order| !order.is_of_last_link));

@@ -105,29 +105,32 @@ impl ShardState {
         found
     }
 
-    /// Adds opt-outs and orders to the suppression of the id with the keyed hash `digest`. Call this only before replicas
-    /// start. If the id has a profile instead, changes nothing and returns that id.
+    /// Adds opt-outs and orders to the suppression of the id with the keyed hash `digest`. `given_to` has the receivers of
+    /// the opt-outs. Call this only before replicas start. If the id has a profile instead, changes nothing and returns that id.
     pub fn replay_suppression(
         &mut self,
         tenant: &TenantId,
         digest: u64,
-        opt_outs: &[OptOut],
+        (opt_outs, given_to): (&[OptOut], &[CustomerId]),
         orders: &[ErasedOrder],
     ) -> Option<ProfileId> {
         let number = self.number_of(tenant);
-        let mut opt_outs = opt_outs.to_vec();
-        let mut orders = orders.to_vec();
-        if let Some(entry) = self.entry_by_digest(number, digest) {
-            if !entry.profile.is_suppression() {
-                return Some(self.id_of(number, &entry.customer));
-            }
-            opt_outs.extend(entry.profile.opt_outs());
-            orders.extend(entry.profile.erased_orders());
-        }
+        let mut suppression = match self.entry_by_digest(number, digest) {
+            Some(entry) if entry.profile.is_suppression() => Profile::clone(&entry.profile),
+            Some(entry) => return Some(self.id_of(number, &entry.customer)),
+            None => Profile::suppression(opt_outs, orders),
+        };
 
-        let mut suppression = Profile::suppression(&opt_outs, &orders);
-        if let Some(entry) = self.entry_by_digest(number, digest) {
-            suppression.keep_links_of(&entry.profile);
+        let receivers = Vec::from_iter(given_to.iter().map(|person| self.share.key.digest(tenant, &person.0)));
+        if let Some(history) = &mut suppression.interactions {
+            history.add_erased_orders(orders);
+            for &opt_out in opt_outs {
+                if history.opt_outs.contains(&opt_out) {
+                    history.narrow_receivers(opt_out, &receivers);
+                } else {
+                    history.bar(opt_out);
+                }
+            }
         }
 
         suppression.make_room();

@@ -248,7 +248,10 @@ impl Merges {
     }
 
     pub(super) fn has_only_link_end(&self) -> bool {
-        self.0.as_deref().is_some_and(|known| *known == Known { link_end: known.link_end, ..Known::default() })
+        let Some(known @ &Known { link_end: link_end @ Some(_), is_erased, .. }) = self.0.as_deref() else {
+            return false;
+        };
+        *known == Known { link_end, is_erased, ..Known::default() }
     }
 
     /// Returns the merges of the id's links before [`Merges::away`].

@@ -389,6 +389,18 @@ async fn a_decision_stays_with_its_person_however_long_the_link_has_lasted() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_opt_out_of_an_id_whose_alias_has_ended_long_ago_is_exported_under_that_id() {
+    let shop = Shop::open().await;
+    link(&shop, "lead", "ann").await;
+    delete(&shop, "lead/alias").await;
+    shop.node.clock.advance(Duration::from_secs(31 * 86_400));
+    tokio::time::sleep(Duration::from_secs(60)).await;
+
+    opt_out(&shop, "lead").await;
+    assert_eq!(all_items(&shop.node, "opt-outs?").await[0]["customerId"], "lead");
+}
+
 /// Returns a shop in which Ann was wrongly merged into Ben, and `id` into Ann before or after that.
 async fn after_wrong_merge(id: &str, is_before: bool) -> Shop {
     let shop = Shop::open().await;
