@@ -195,8 +195,11 @@ fn a_merged_id_cannot_be_merged_again_and_only_a_visitors_link_expires() {
 
     let later = START.plus_ms(MERGED_MS);
     run(&mut state, later, ShardOp::Tick);
-    assert_eq!(state.profile(&id("visitor:v")), None, "its id leads nowhere any more, without anybody touching it");
+    assert!(state.profile(&id("visitor:v")).unwrap().has_only_link_end(), "the link ends without any call");
     assert_eq!(state.profile(&id("a")).unwrap().check_active(later), moved);
+
+    run(&mut state, later.plus_ms(365 * DAY_MS), ShardOp::Tick);
+    assert_eq!(state.profile(&id("visitor:v")), None);
 }
 
 #[test]
