@@ -168,7 +168,10 @@ impl Handle {
         }
 
         let step = MergeStep::Suppress { person: id.clone(), opt_outs: opt_outs.to_vec(), orders: Vec::new() };
-        self.take_step(tenant, id, MergeId::default(), step, deadline).await.map(|()| true)
+        match self.take_step(tenant, id, MergeId::default(), step, deadline).await {
+            Err(Error::Moved { .. }) => Ok(false),
+            stored => stored.map(|()| true),
+        }
     }
 
     /// Lifts the opt-outs that an alias and its parents keep, after `patch` was accepted under the alias `id`.

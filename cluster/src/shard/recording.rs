@@ -5,12 +5,14 @@ use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::limits::PROFILE_TRANSFER_BYTES;
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
-use proffer_engine::profile::apply::retries::is_new_outcome;
+use proffer_engine::profile::apply::retries::{forgotten_before, is_new_outcome};
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, Plan, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{Leader, ShardCommand, ShardOp};
+use proffer_engine::profile::ledger::facts::OrderReport;
+use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::state::left_behind::DecisionOwner;
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
@@ -140,7 +142,8 @@ impl ShardLeader {
     /// Checks that an outcome may count in the profile `id`. `digest` is the keyed hash of the id that the call has named.
     ///
     /// # Errors
-    /// The customer was erased since, or the decision has stayed with a person whom the named id no longer leads to.
+    /// The customer was erased since, the decision has stayed with a person whom the named id no longer leads to, or a
+    /// dropped visitor may have had it.
     fn check_decision(
         &self,
         id: &ProfileId,
@@ -154,12 +157,33 @@ impl ShardLeader {
         }
 
         let reader = self.overlay.view(&self.state);
-        let decided = request.proposition.map(|(decision, _)| decision).zip(request.decided_at);
-        let Some(((decision, at), profile)) = decided.zip(reader.profile(id)) else { return Ok(()) };
+        let decided = request.proposition.zip(request.decided_at);
+        let Some((proposition @ (decision, _), at)) = decided else { return Ok(()) };
+        let stored = reader.profile(id);
+        let empty = Profile::default();
+        let profile = stored.as_deref().unwrap_or(&empty);
         let now = self.log_time();
 
+        // A refund implies no impression. Its order tells where it belongs.
+        let refunded = request.order.as_ref().filter(|order| order.refund.is_some());
+        let is_linked = profile.check_active(now).is_err();
+        let has_moved =
+            |order: &OrderReport| profile.merges().is_some_and(|merges| merges.moved_order(&order.id).is_some());
+
         let error = match profile.owner_of(decision, at, now) {
-            DecisionOwner::Current => return Ok(()),
+            DecisionOwner::Current => {
+                let is_old = forgotten_before(&reader, id, now).is_some_and(|horizon| at < horizon);
+                let is_known = || profile.offer_facts().proposition(request.offer, proposition).is_some();
+                if !is_old || is_linked || refunded.is_some() || is_known() {
+                    return Ok(());
+                }
+                Error::NotFound(
+                    "send this outcome without the recommendationId: the visitor's profile may have expired or been \
+                     evicted since the decision, so the proposition"
+                        .to_owned(),
+                )
+            }
+            DecisionOwner::EarlierUser if is_linked && refunded.is_some_and(has_moved) => return Ok(()),
             // An opt-out belongs to the id that it was sent under.
             DecisionOwner::LastPerson(into) if request.opt_out.is_none() => Error::Moved { into },
             DecisionOwner::LastPerson(_) | DecisionOwner::EarlierUser => Error::NotFound(

@@ -115,6 +115,7 @@ pub(super) async fn write_opt_outs(
     let written = ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline).await;
     written.map_err(|error| part_written(error, kind, lines))?;
 
+    // This comes last, because a full quota must not keep an opt-out from being stored.
     in_batches(receivers.iter().map(|receiver| create_receiver(ctx, receiver).boxed()).collect()).await?;
     Ok(skipped)
 }
@@ -128,14 +129,10 @@ async fn keep_suppressed(ctx: &RequestContext, id: &CustomerId, patch: &mut Prof
     Ok(())
 }
 
-/// Creates the profile of a customer in `givenTo`, so that the next export can name them too. A full quota must not fail
-/// an import of opt-outs.
+/// Creates the profile of a customer in `givenTo`, so that the next export can name them too.
 async fn create_receiver(ctx: &RequestContext, id: &CustomerId) -> Result<(), Error> {
     let patch = ProfilePatch { creates: true, ..ProfilePatch::default() };
-    match ctx.handle().patch_profile(ctx.tenant(), id, patch, Call::until(ctx.deadline)).await {
-        Err(Error::QuotaExceeded(_)) => Ok(()),
-        created => created,
-    }
+    ctx.handle().patch_profile(ctx.tenant(), id, patch, Call::until(ctx.deadline)).await
 }
 
 /// Reads `givenTo` and `inheritedFrom` of a valid line.

@@ -11,6 +11,7 @@ use crate::codec::encoded_len;
 use crate::keys::{CustomerId, OptOut, Symbol, TenantId};
 use crate::limits::{ALIAS_END_RETRY_MS, MERGED_MS, PROFILE_TRANSFER_BYTES};
 use crate::profile::apply::draft::Draft;
+use crate::profile::apply::retries::forgotten_before;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
@@ -304,8 +305,12 @@ impl<L: StateReader> Draft<'_, L> {
                 profile.interactions.get_or_insert_default().merges.note_alias_end(merge.merge, self.now())
             }
             MergeStep::Unlink if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
-            MergeStep::Unlink => unlink(&mut profile, self.now()),
-            MergeStep::Suppress { person, orders, .. } if id.customer.is_visitor() && *person != id.customer => {
+            MergeStep::Unlink => self.end_link(&id, &mut profile),
+            MergeStep::Suppress { person, opt_outs, orders } if *person == id.customer => {
+                profile.check_active(self.now())?;
+                self.suppress(&id, &mut profile, person, opt_outs, orders)
+            }
+            MergeStep::Suppress { orders, .. } if id.customer.is_visitor() => {
                 if left_by == Some(merge.merge) {
                     self.forget_link(&id, &mut profile, orders);
                 }
@@ -398,6 +403,7 @@ impl<L: StateReader> Draft<'_, L> {
             unlink(profile, self.now());
         }
         profile.check_active(self.now())?;
+        let known_since = self.known_since(merge, profile);
         let interactions = profile.interactions.get_or_insert_default();
         if interactions.merges.is_open() {
             return Err(Refusal::Unmergeable(Unmergeable::Busy));
@@ -407,7 +413,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let units = self.give_up_units(interactions);
         let merged_before = interactions.merges.merged_before();
-        let user_since = interactions.merges.begin_link(into, self.now());
+        let user_since = interactions.merges.begin_link(into, known_since, self.now());
         let away = Away {
             merge: merge.merge,
             into: into.clone(),
@@ -423,6 +429,13 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::ProfileTooLarge);
         }
         Ok(())
+    }
+
+    /// Returns the time from which the source of `merge` has forgotten none of its decisions.
+    fn known_since(&self, merge: &Merge, profile: &Profile) -> Timestamp {
+        let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
+        let Some(horizon) = forgotten_before(self.reader(), &id, self.now()) else { return Timestamp::default() };
+        profile.exposures.first_at().map_or(horizon, |first| first.min(horizon))
     }
 
     fn receive(&mut self, profile: &mut Profile, merge: &Merge, transfer: &ProfileTransfer) -> Result<(), Refusal> {
@@ -544,6 +557,14 @@ impl<L: StateReader> Draft<'_, L> {
         receivers.into_iter().for_each(|receiver| link.drop_inherited(receiver));
     }
 
+    /// Ends a link. An alias becomes a customer again, who stays even without data, so that exports can name it.
+    fn end_link(&self, id: &ProfileId, profile: &mut Profile) {
+        if profile.check_active(self.now()).is_err() && !id.customer.is_visitor() {
+            profile.note_creation(self.now());
+        }
+        unlink(profile, self.now());
+    }
+
     /// Removes a link to a person who is being erased. The id keeps its own opt-outs, and its data from after the link.
     /// If it is still linked, it also keeps the hashes of the person's `orders`.
     fn forget_link(&mut self, id: &ProfileId, profile: &mut Profile, orders: &[ErasedOrder]) {
@@ -554,6 +575,7 @@ impl<L: StateReader> Draft<'_, L> {
         match profile.check_active(self.now()) {
             Ok(()) => {
                 self.forget_person(id, profile);
+                profile.undo_creation_by_link_end();
                 profile.interactions.get_or_insert_default().merges.change(|known| {
                     known.away = None;
                     known.link_end = None;
@@ -633,9 +655,7 @@ impl<L: StateReader> Draft<'_, L> {
         orders: &[ErasedOrder],
     ) {
         let state = profile.check_active(self.now());
-        let is_hashed = self.reader().profile(id).is_some_and(|stored| stored.is_suppression());
-        let is_unused = profile.is_empty() || is_hashed && profile.has_only_link_end();
-        if is_unused || state == Err(Refusal::Moved { into: person.clone() }) {
+        if profile.is_empty() || state == Err(Refusal::Moved { into: person.clone() }) {
             // The alias inherits the orders of its link as erased orders.
             let merges = &mut profile.interactions.get_or_insert_default().merges;
             merges.change(|known| known.moved_orders.retain(|order| !order.is_of_last_link));

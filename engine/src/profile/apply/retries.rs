@@ -8,6 +8,7 @@
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::keys::{CustomerId, TenantId};
+use crate::limits::OUTCOME_WINDOW_DAYS_MAX;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::merging::key_scope;
 use crate::profile::apply::{Refusal, Responded};
@@ -25,6 +26,8 @@ use crate::time::{DAY_MS, Day, Timestamp};
 const FLAG_BITS: u32 = 4;
 /// Bounds the rounding of expiry times: a key is kept at most 1/`BUCKETS_MIN` longer than requested.
 const BUCKETS_MIN: i64 = 16;
+/// The day of a slot's last forgotten decision is kept for at least this time, and in at most two buckets.
+const HORIZON_BUCKET_MS: i64 = OUTCOME_WINDOW_DAYS_MAX as i64 * DAY_MS;
 /// The tag of a forwarded key that no slot has an answer for.
 const NO_SLOT: u16 = u16::MAX;
 /// Set in the tag of a forwarded opt-in once the named alias has lifted its own opt-outs too.
@@ -66,6 +69,20 @@ pub fn is_new_outcome(
     let mut draft = Draft::new(reader, now);
     draft.trust = trust;
     draft.first_answer(KeyKind::Outcome, id, call) == Ok(None)
+}
+
+/// Returns the time before which a decision under `id` may have had outcomes in a visitor's profile that was dropped
+/// since; `None` if no such decision exists. The impressions of the last day are kept one by one instead.
+pub fn forgotten_before(reader: &impl StateReader, id: &ProfileId, now: Timestamp) -> Option<Timestamp> {
+    let day = reader.key(&id.tenant, KeyKind::SiteOutcome, horizon_digest(reader, id), now)?;
+    let end_of_day = Timestamp((i64::from(day) + 1) * DAY_MS);
+    Some(end_of_day.min(now.plus_ms(-DAY_MS)))
+}
+
+/// Returns the digest under which [`Draft::note_forgotten`] stores the day of a slot. Ids that pages have claimed have a
+/// day of their own, which customers share.
+fn horizon_digest(reader: &impl StateReader, id: &ProfileId) -> u64 {
+    reader.share().key.slot(&id.tenant, &id.customer.0).digest(id.customer.is_visitor().into())
 }
 
 fn answer_in(tag: u16, call: &Idempotency) -> Result<Responded, Refusal> {
@@ -237,5 +254,20 @@ impl<L: StateReader> Draft<'_, L> {
         let tag =
             self.reader().key(&id.tenant, KeyKind::SiteOutcome, self.impression_digest(id, proposition), self.now())?;
         Some(tag == 1)
+    }
+
+    /// Notes that the visitor `id` loses a decision from time `at`. Each slot keeps only the latest such day, so this
+    /// needs no memory for each visitor.
+    pub(crate) fn note_forgotten(&mut self, id: &ProfileId, at: Timestamp) {
+        let digest = horizon_digest(self.reader(), id);
+        let stored = self.reader().key(&id.tenant, KeyKind::SiteOutcome, digest, self.now());
+        let pending = self.writes.keys.iter().filter(|(tenant, _, key)| key.digest == digest && *tenant == id.tenant);
+        let latest = pending.map(|(_, _, key)| key.tag).max().max(stored);
+
+        let tag = u16::try_from(Day::of(at).0).unwrap_or(u16::MAX);
+        if latest < Some(tag) {
+            let until = Timestamp((self.now().0 / HORIZON_BUCKET_MS + 2) * HORIZON_BUCKET_MS);
+            self.writes.keys.push((id.tenant.clone(), KeyKind::SiteOutcome, KeyEntry { digest, tag, until }));
+        }
     }
 }

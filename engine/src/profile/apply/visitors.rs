@@ -104,7 +104,7 @@ impl InteractionHistory {
         let expiries = expiries.chain(moved.iter().map(|order| order.until));
         let given = if now < opt_out_expiry { self.merges.given_opt_outs() } else { &[] };
         let expiries = expiries.chain(given.first().map(|_| opt_out_expiry));
-        let link_end = self.merges.link_end(now).filter(|end| now < end.plus_ms(MERGED_MS));
+        let link_end = self.merges.link_end(now).filter(|end| keeps_link_end(*end, now));
         let expiries = expiries.chain(link_end.map(|end| end.plus_ms(MERGED_MS)));
         let until = expiries.chain(links.iter().map(EndedLink::expiry)).max()?;
 
@@ -123,6 +123,11 @@ impl InteractionHistory {
         kept.merges.change(|known| known.is_dropped = true);
         Some((kept, until))
     }
+}
+
+/// Returns true if a device that is dropped at `now` keeps the end of its last link.
+fn keeps_link_end(end: Timestamp, now: Timestamp) -> bool {
+    now < end.plus_ms(MERGED_MS)
 }
 
 impl Visitor {
@@ -215,11 +220,7 @@ impl<L: StateReader> Draft<'_, L> {
         unlink(&mut profile, now);
         let mut history = profile.interactions.unwrap_or_default();
         history.give_back(self, |_| true);
-        let shown = history.offers.propositions().iter().filter(|known| known.is_joined && keeps_keys);
-        for recent in shown.filter(|known| now.since_ms(known.shown.at()) < DAY_MS) {
-            // Only the first positive outcome of a proposition is evidence.
-            self.keep_impression(&id, recent.id(), recent.evidence == Evidence::Impression);
-        }
+        self.forget_decisions(&id, &history, keeps_keys);
         if keeps_keys {
             self.close_counted_days(&id, &history);
         }
@@ -239,6 +240,23 @@ impl<L: StateReader> Draft<'_, L> {
         let visitor = profile.visitor.filter(|_| now < opt_out_expiry);
         let visitor = visitor.map(|visitor| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..*visitor }));
         self.writes.profiles.push((id, Profile { visitor, ..Profile::default() }));
+    }
+
+    /// Keeps the later outcomes of a dropped visitor's decisions from implying an impression that was counted already.
+    fn forget_decisions(&mut self, id: &ProfileId, history: &InteractionHistory, keeps_keys: bool) {
+        let now = self.now();
+        let propositions = history.offers.propositions();
+        let shown = || propositions.iter().filter(|known| known.is_joined);
+
+        for recent in shown().filter(|known| keeps_keys && now.since_ms(known.shown.at()) < DAY_MS) {
+            // Only the first positive outcome of a proposition is evidence.
+            self.keep_impression(id, recent.id(), recent.evidence == Evidence::Impression);
+        }
+
+        let link_end = history.merges.link_end(now).filter(|end| !keeps_link_end(*end, now));
+        if let Some(last) = shown().map(|known| known.shown.at()).max().max(link_end) {
+            self.note_forgotten(id, last);
+        }
     }
 
     /// Keeps a visitor whose history is deleted from counting again for learning or experiments. Calls

@@ -66,7 +66,8 @@ pub enum MergeStep {
     /// aliases that came with it, expire.
     Unlink,
     /// At the source: erase an alias, and keep the person's opt-outs and orders under its hash. If the alias has just
-    /// ended, add them. At a device: like `Forget`, but keep the orders.
+    /// ended, add them. At a device: like `Forget`, but keep the orders. At the person's own id: keep the opt-outs and
+    /// orders, and refuse if the id was merged since its erasure.
     Suppress {
         /// The customer id of the erased person.
         person: CustomerId,

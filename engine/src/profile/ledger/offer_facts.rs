@@ -320,7 +320,8 @@ impl OfferFacts {
         candidates.rfind(|(_, known)| known.id() == id && known.shown.offer == offer)
     }
 
-    pub(crate) fn proposition(&self, offer: OfferKey, id: PropositionId) -> Option<&PropositionFact> {
+    /// Returns the offer's proposition with this id.
+    pub fn proposition(&self, offer: OfferKey, id: PropositionId) -> Option<&PropositionFact> {
         self.find(offer, id).map(|(_, proposition)| proposition)
     }
 

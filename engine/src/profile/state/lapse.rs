@@ -25,7 +25,6 @@ impl Profile {
         if self.visitor.is_some() {
             self.unpack_opt_outs();
         }
-        self.open_link_end();
         // An id's own opt-outs outlast its link.
         if self.check_active(now).is_ok() {
             unlink(self, now);

@@ -247,13 +247,6 @@ impl Merges {
         self.0.as_ref()?.link_end
     }
 
-    pub(super) fn has_only_link_end(&self) -> bool {
-        let Some(known @ &Known { link_end: link_end @ Some(_), is_erased, .. }) = self.0.as_deref() else {
-            return false;
-        };
-        *known == Known { link_end, is_erased, ..Known::default() }
-    }
-
     /// Returns the merges of the id's links before [`Merges::away`].
     pub fn earlier_links(&self) -> impl Iterator<Item = MergeId> {
         self.ended_links().iter().map(|link| link.merge)

@@ -279,24 +279,8 @@ impl Profile {
         self.merges().map_or(&[], Merges::erased_orders)
     }
 
-    /// Makes a suppression that has nothing but the end of a link an ordinary profile, because its id may not be erased.
-    pub(super) fn open_link_end(&mut self) {
-        if self.has_only_link_end() {
-            self.interactions.get_or_insert_default().merges.change(|known| known.is_erased = false);
-        }
-    }
-
-    /// Returns true if the profile has no opt-outs, and no merge records but the end of a link.
-    pub(crate) fn has_only_link_end(&self) -> bool {
-        self.merges().is_some_and(Merges::has_only_link_end) && self.opt_outs().is_empty()
-    }
-
-    /// Makes a suppression an ordinary profile once it has other data, or nothing left to keep. A profile that has
-    /// nothing but the end of a link becomes a suppression, so that it is no customer and does not store its id.
+    /// Makes a suppression an ordinary profile once it has other data, or nothing left to keep.
     pub(super) fn tidy_suppression(&mut self) {
-        if self.has_only_link_end() {
-            self.interactions.get_or_insert_default().merges.change(|known| known.is_erased = true);
-        }
         if self.is_suppression() && *self != self.to_suppression(self.erased_orders()) {
             self.interactions.get_or_insert_default().merges.change(|known| known.is_erased = false);
         }

@@ -7,6 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::limits::WRITE_TIMES_PER_PROFILE;
 use crate::profile::state::Profile;
+use crate::profile::state::merges::Merges;
 use crate::time::Timestamp;
 
 /// The last write or removal of one attribute.
@@ -41,6 +42,14 @@ impl Profile {
     pub(crate) fn note_creation(&mut self, now: Timestamp) {
         if !self.was_written() {
             self.written_at = now;
+        }
+    }
+
+    /// Forgets that the end of its alias has created this customer, unless it has attributes or a later write.
+    pub(crate) fn undo_creation_by_link_end(&mut self) {
+        let link_end = self.merges().and_then(Merges::stored_link_end);
+        if link_end == Some(self.written_at) && self.attributes.is_empty() {
+            self.written_at = Timestamp::default();
         }
     }
 

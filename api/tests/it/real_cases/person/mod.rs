@@ -1,5 +1,6 @@
 //! The law "Person" of docs/adr/0079: all ids of a person act alike, and only an opt-in lifts an opt-out.
 
+mod decisions;
 mod model;
 mod once_per_id;
 mod undoing;
@@ -33,6 +34,12 @@ async fn status(shop: &Shop, method: &str, path: &str, body: Value) -> u16 {
 
 async fn merge(shop: &Shop, from: &str, into: &str) -> u16 {
     status(shop, "POST", &format!("profiles/{into}/merge"), json!({"from": from})).await
+}
+
+/// Moves the clock, and lets the shards expire what is due.
+async fn wait_days(shop: &Shop, days: u64) {
+    shop.node.clock.advance(Duration::from_secs(days * 86_400));
+    tokio::time::sleep(Duration::from_secs(60)).await;
 }
 
 async fn opt_out(shop: &Shop, id: &str) {

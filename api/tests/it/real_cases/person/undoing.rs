@@ -5,23 +5,23 @@ use std::time::Duration;
 use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 
-use super::{is_refused_as_moved, merge, opt_out, order, status, try_order};
+use super::{is_refused_as_moved, merge, opt_out, order, status, try_order, wait_days};
 use crate::ledger::all_items;
 use crate::real_cases::refunds::with;
 use crate::real_cases::retries::{keyed, try_keyed};
 use crate::real_cases::{Shop, names};
 
-const DEVICE: &str = "visitor:web:v";
+pub(super) const DEVICE: &str = "visitor:web:v";
 
-async fn delete(shop: &Shop, path: &str) {
+pub(super) async fn delete(shop: &Shop, path: &str) {
     assert_eq!(status(shop, "DELETE", &format!("profiles/{path}"), Value::Null).await, 204, "{path}");
 }
 
-async fn link(shop: &Shop, from: &str, into: &str) {
+pub(super) async fn link(shop: &Shop, from: &str, into: &str) {
     assert_eq!(merge(shop, from, into).await, 200, "{from} into {into}");
 }
 
-async fn is_out(shop: &Shop, id: &str) -> bool {
+pub(super) async fn is_out(shop: &Shop, id: &str) -> bool {
     names(&shop.simulate(id).await).is_empty()
 }
 
@@ -31,13 +31,13 @@ async fn counts_order(shop: &Shop, id: &str) -> bool {
     answer["repeat"] != true && !is_refused_as_moved(&answer)
 }
 
-async fn set_quota(shop: &Shop, name: &str, limit: u64) {
+pub(super) async fn set_quota(shop: &Shop, name: &str, limit: u64) {
     let body = json!({name: limit}).to_string();
     let reply = shop.node.call_as(Role::Operator, "PUT", "/cluster/tenants/default/quotas?wait=all", &body).await;
     assert!(reply.status.is_success());
 }
 
-async fn person_of(shop: &Shop, id: &str) -> String {
+pub(super) async fn person_of(shop: &Shop, id: &str) -> String {
     let profile = shop.node.call("GET", &format!("/api/v1/profiles/{id}"), "").await.json();
     profile["customerId"].as_str().unwrap_or(id).to_owned()
 }
@@ -277,125 +277,12 @@ async fn a_retry_takes_back_the_aliases_that_a_full_quota_has_refused() {
     assert_eq!(person_of(&shop, "lead").await, "ann");
 }
 
-/// Returns a shop in which a device has seen an offer before or after it signed in as Ann, and a click on that offer.
-async fn after_view_and_sign_in(is_signed_in: bool) -> (Shop, Value) {
-    let shop = Shop::open().await;
-    if is_signed_in {
-        link(&shop, DEVICE, "ann").await;
-    }
-    shop.node.clock.advance(Duration::from_secs(2));
-    let decision = shop.recommend(DEVICE).await;
-    shop.show(&decision).await;
-    link(&shop, DEVICE, "ann").await;
-    shop.node.clock.advance(Duration::from_millis(1));
-
-    let token = &decision["recommendationId"];
-    (shop, json!({"customerId": DEVICE, "recommendationId": token, "rank": 1, "outcome": "click"}))
-}
-
-async fn impressions_and_clicks(shop: &Shop) -> [Value; 2] {
-    let report = shop.get("reports?groupBy=offer").await;
-    ["impressions", "clicks"].map(|name| report["items"][0][name].clone())
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_outcome_after_a_sign_out_reaches_the_person_who_has_its_decision() {
-    for (is_signed_in, sign_ins) in (0..3).flat_map(|sign_ins| [(false, sign_ins), (true, sign_ins)]) {
-        let (shop, click) = after_view_and_sign_in(is_signed_in).await;
-        delete(&shop, &format!("{DEVICE}/alias")).await;
-        if sign_ins > 0 {
-            link(&shop, DEVICE, "ann").await;
-        }
-        if sign_ins > 1 {
-            delete(&shop, &format!("{DEVICE}/alias")).await;
-        }
-
-        let keyed = with(click.clone(), json!({"idempotencyKey": "click"}));
-        shop.post("respond", keyed.clone()).await;
-        assert_eq!(shop.post("respond", keyed).await["duplicate"], true);
-        assert_eq!(shop.report("respond", with(click, json!({"customerId": "ann"}))).await["repeat"], true);
-        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{is_signed_in}, {sign_ins} further sign-ins");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_next_user_of_a_device_gets_no_outcome_of_an_earlier_decision_but_its_opt_out() {
-    for (is_signed_in, next) in
-        ["sign-in", "sign-out", "arrival"].into_iter().flat_map(|next| [(false, next), (true, next)])
-    {
-        let (shop, click) = after_view_and_sign_in(is_signed_in).await;
-        let first = with(click.clone(), json!({"idempotencyKey": "first"}));
-        shop.post("respond", first.clone()).await;
-        link(&shop, DEVICE, "ben").await;
-        if next != "sign-in" {
-            delete(&shop, &format!("{DEVICE}/alias")).await;
-        }
-        if next == "arrival" {
-            link(&shop, "visitor:web:other", DEVICE).await;
-        }
-
-        assert_eq!(shop.post("respond", first).await["duplicate"], true);
-        let second = with(click.clone(), json!({"idempotencyKey": "second"}));
-        assert_eq!(status(&shop, "POST", "respond", second).await, 404);
-
-        shop.report("respond", with(click, json!({"outcome": "opt_out", "outcomeDetails": {"scope": "all"}}))).await;
-        assert!(is_out(&shop, DEVICE).await);
-        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{is_signed_in}, {next}");
-
-        // A new decision belongs to the id's present user.
-        delete(&shop, &format!("{}/opt-outs", person_of(&shop, DEVICE).await)).await;
-        shop.show(&shop.recommend(DEVICE).await).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_decision_stays_with_its_person_however_long_the_link_has_lasted() {
-    let days = |count: u64| Duration::from_secs(count * 86_400);
-    let cases = [("lead", 40, 0), ("lead", 40, 60), (DEVICE, 29, 2), (DEVICE, 29, 30)];
-
-    for ((id, linked_days, later_days), next) in
-        cases.into_iter().flat_map(|case| ["nobody", "arrival", "sign-in"].map(|next| (case, next)))
-    {
-        let shop = Shop::open().await;
-        link(&shop, id, "ann").await;
-        shop.node.clock.advance(days(linked_days));
-        let decision = shop.recommend(id).await;
-        shop.show(&decision).await;
-
-        // A device's link ends by its expiry.
-        shop.node.clock.advance(Duration::from_secs(1));
-        if id != DEVICE {
-            delete(&shop, "lead/alias").await;
-        }
-        shop.node.clock.advance(days(later_days));
-        tokio::time::sleep(Duration::from_secs(60)).await;
-        if later_days > 30 {
-            assert_eq!(status(&shop, "GET", &format!("profiles/{id}"), Value::Null).await, 404);
-        }
-
-        match next {
-            "arrival" => link(&shop, "visitor:web:other", id).await,
-            "sign-in" => link(&shop, id, "ben").await,
-            _ => {}
-        }
-
-        let token = &decision["recommendationId"];
-        let click = json!({"customerId": id, "recommendationId": token, "rank": 1, "outcome": "click"});
-        let click = with(click, json!({"idempotencyKey": "click"}));
-        assert_eq!(status(&shop, "POST", "respond", click).await, 404, "{id}, {later_days} days later, {next}");
-
-        // A new decision belongs to the id's present user.
-        shop.show(&shop.recommend(id).await).await;
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn the_opt_out_of_an_id_whose_alias_has_ended_long_ago_is_exported_under_that_id() {
     let shop = Shop::open().await;
     link(&shop, "lead", "ann").await;
     delete(&shop, "lead/alias").await;
-    shop.node.clock.advance(Duration::from_secs(31 * 86_400));
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    wait_days(&shop, 31).await;
 
     opt_out(&shop, "lead").await;
     assert_eq!(all_items(&shop.node, "opt-outs?").await[0]["customerId"], "lead");
@@ -550,8 +437,7 @@ async fn an_opt_in_holds_after_two_moves_of_a_customer_without_data() {
         opt_out(&shop, DEVICE).await;
         link(&shop, DEVICE, "ann").await;
         delete(&shop, "ann/opt-outs").await;
-        shop.node.clock.advance(Duration::from_secs(days * 86_400));
-        tokio::time::sleep(Duration::from_secs(60)).await;
+        wait_days(&shop, days).await;
 
         let files = ["opt-outs"; 2];
         let shop = move_tenant(&move_tenant(&shop, files).await, files).await;
@@ -559,6 +445,32 @@ async fn an_opt_in_holds_after_two_moves_of_a_customer_without_data() {
         link(&shop, DEVICE, "ann").await;
         assert!(!is_out(&shop, "ann").await, "after {days} days");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_in_holds_after_a_move_of_a_customer_whose_alias_has_ended_long_ago() {
+    let shop = after_opt_in().await;
+    delete(&shop, &format!("{DEVICE}/alias")).await;
+    link(&shop, "ann", "ben").await;
+    delete(&shop, "ann/alias").await;
+    wait_days(&shop, 31).await;
+
+    let shop = move_tenant(&shop, ["opt-outs"; 2]).await;
+    link(&shop, DEVICE, "ann").await;
+    assert!(!is_out(&shop, "ann").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_stores_its_opt_outs_and_fails_if_a_receiver_has_no_room() {
+    let shop = Shop::open().await;
+    set_quota(&shop, "profiles", 0).await;
+    let line = json!({"customerId": DEVICE, "givenTo": ["ann"]});
+    assert_eq!(status(&shop, "POST", "import/opt-outs", line.clone()).await, 409);
+    assert!(is_out(&shop, DEVICE).await);
+
+    set_quota(&shop, "profiles", 1 << 20).await;
+    shop.post("import/opt-outs", line).await;
+    assert_eq!(all_items(&shop.node, "opt-outs?").await[0]["givenTo"], json!(["ann"]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -195,7 +195,7 @@ fn a_merged_id_cannot_be_merged_again_and_only_a_visitors_link_expires() {
 
     let later = START.plus_ms(MERGED_MS);
     run(&mut state, later, ShardOp::Tick);
-    assert!(state.profile(&id("visitor:v")).unwrap().has_only_link_end(), "the link ends without any call");
+    assert!(state.profile(&id("visitor:v")).unwrap().away().is_none(), "the link ends without any call");
     assert_eq!(state.profile(&id("a")).unwrap().check_active(later), moved);
 
     run(&mut state, later.plus_ms(365 * DAY_MS), ShardOp::Tick);
@@ -415,6 +415,19 @@ fn ticks_drop_the_hashes_of_erased_orders_and_keep_the_opt_outs() {
     run(&mut state, orders[1].until, ShardOp::Tick);
     assert_eq!((state.next_due(), state.profile_count()), (None, 1));
     assert_eq!(state.profile(&id("ann")).as_deref(), Some(&Profile::suppression(&[OptOut::All], &[])));
+}
+
+#[test]
+fn an_id_that_was_merged_since_its_erasure_refuses_its_suppression() {
+    for who in ["ann", "visitor:v"] {
+        let mut state = ShardState::new();
+        merge_within(&mut state, START, 1, who, "ben").unwrap();
+
+        let opt_outs = vec![OptOut::All];
+        let suppress = MergeStep::Suppress { person: CustomerId::new(who), opt_outs, orders: Vec::new() };
+        let outcome = run(&mut state, START, step(who, MergeId::default(), suppress));
+        assert_eq!(outcome, Outcome::Refused(Refusal::Moved { into: CustomerId::new("ben") }));
+    }
 }
 
 #[test]

@@ -1,0 +1,182 @@
+//! A decision stays with the profile that has it: an outcome reaches that profile, or is refused.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::undoing::{DEVICE, delete, is_out, link, person_of};
+use super::{status, wait_days};
+use crate::real_cases::Shop;
+use crate::real_cases::refunds::with;
+
+/// Returns a shop in which a device has seen an offer before or after it signed in as Ann, and a click on that offer.
+async fn after_view_and_sign_in(is_signed_in: bool) -> (Shop, Value) {
+    let shop = Shop::open().await;
+    if is_signed_in {
+        link(&shop, DEVICE, "ann").await;
+    }
+    shop.node.clock.advance(Duration::from_secs(2));
+    let decision = shop.recommend(DEVICE).await;
+    shop.show(&decision).await;
+    link(&shop, DEVICE, "ann").await;
+    shop.node.clock.advance(Duration::from_millis(1));
+
+    let token = &decision["recommendationId"];
+    (shop, json!({"customerId": DEVICE, "recommendationId": token, "rank": 1, "outcome": "click"}))
+}
+
+/// Returns the offer's report since the start of the test.
+async fn report(shop: &Shop) -> Value {
+    shop.get("reports?groupBy=offer&from=2026-06-01").await["items"][0].take()
+}
+
+async fn impressions_and_clicks(shop: &Shop) -> [Value; 2] {
+    let report = report(shop).await;
+    ["impressions", "clicks"].map(|name| report[name].clone())
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outcome_after_a_sign_out_reaches_the_person_who_has_its_decision() {
+    for (is_signed_in, sign_ins) in (0..3).flat_map(|sign_ins| [(false, sign_ins), (true, sign_ins)]) {
+        let (shop, click) = after_view_and_sign_in(is_signed_in).await;
+        delete(&shop, &format!("{DEVICE}/alias")).await;
+        if sign_ins > 0 {
+            link(&shop, DEVICE, "ann").await;
+        }
+        if sign_ins > 1 {
+            delete(&shop, &format!("{DEVICE}/alias")).await;
+        }
+
+        let keyed = with(click.clone(), json!({"idempotencyKey": "click"}));
+        shop.post("respond", keyed.clone()).await;
+        assert_eq!(shop.post("respond", keyed).await["duplicate"], true);
+        assert_eq!(shop.report("respond", with(click, json!({"customerId": "ann"}))).await["repeat"], true);
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{is_signed_in}, {sign_ins} further sign-ins");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_user_of_a_device_gets_no_outcome_of_an_earlier_decision_but_its_opt_out() {
+    for (is_signed_in, next) in
+        ["sign-in", "sign-out", "arrival"].into_iter().flat_map(|next| [(false, next), (true, next)])
+    {
+        let (shop, click) = after_view_and_sign_in(is_signed_in).await;
+        let first = with(click.clone(), json!({"idempotencyKey": "first"}));
+        shop.post("respond", first.clone()).await;
+        link(&shop, DEVICE, "ben").await;
+        if next != "sign-in" {
+            delete(&shop, &format!("{DEVICE}/alias")).await;
+        }
+        if next == "arrival" {
+            link(&shop, "visitor:web:other", DEVICE).await;
+        }
+
+        assert_eq!(shop.post("respond", first).await["duplicate"], true);
+        let second = with(click.clone(), json!({"idempotencyKey": "second"}));
+        assert_eq!(status(&shop, "POST", "respond", second).await, 404);
+
+        shop.report("respond", with(click, json!({"outcome": "opt_out", "outcomeDetails": {"scope": "all"}}))).await;
+        assert!(is_out(&shop, DEVICE).await);
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{is_signed_in}, {next}");
+
+        // A new decision belongs to the id's present user.
+        delete(&shop, &format!("{}/opt-outs", person_of(&shop, DEVICE).await)).await;
+        shop.show(&shop.recommend(DEVICE).await).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_stays_with_its_person_however_long_the_link_has_lasted() {
+    let cases = [("lead", 40, 0), ("lead", 40, 60), (DEVICE, 29, 2), (DEVICE, 29, 30), (DEVICE, 29, 40)];
+
+    for ((id, linked_days, later_days), next) in
+        cases.into_iter().flat_map(|case| ["nobody", "arrival", "sign-in"].map(|next| (case, next)))
+    {
+        let shop = Shop::open().await;
+        link(&shop, id, "ann").await;
+        wait_days(&shop, linked_days).await;
+        let decision = shop.recommend(id).await;
+        shop.show(&decision).await;
+
+        // A device's link ends by its expiry.
+        shop.node.clock.advance(Duration::from_secs(1));
+        if id != DEVICE {
+            delete(&shop, "lead/alias").await;
+        }
+        wait_days(&shop, later_days).await;
+
+        match next {
+            "arrival" => link(&shop, "visitor:web:other", id).await,
+            "sign-in" => link(&shop, id, "ben").await,
+            _ => {}
+        }
+
+        let token = &decision["recommendationId"];
+        let click = json!({"customerId": id, "recommendationId": token, "rank": 1, "outcome": "click"});
+        let click = with(click, json!({"idempotencyKey": "click"}));
+        assert_eq!(status(&shop, "POST", "respond", click).await, 404, "{id}, {later_days} days later, {next}");
+
+        // A new decision belongs to the id's present user.
+        shop.show(&shop.recommend(id).await).await;
+    }
+}
+
+/// Returns an outcome of the device for the first offer of a decision.
+fn outcome_of(decision: &Value, outcome: &str, key: &str) -> Value {
+    let token = &decision["recommendationId"];
+    json!({"customerId": DEVICE, "recommendationId": token, "rank": 1, "outcome": outcome, "idempotencyKey": key})
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_decision_of_an_expired_visitor_implies_no_second_impression() {
+    for next in ["nobody", "visit", "sign-in"] {
+        let shop = Shop::open().await;
+        let decision = shop.recommend(DEVICE).await;
+        shop.show(&decision).await;
+        wait_days(&shop, 31).await;
+
+        match next {
+            "visit" => drop(shop.put(&format!("profiles/{DEVICE}"), json!({"attributes": {"a": 1}})).await),
+            "sign-in" => link(&shop, DEVICE, "ann").await,
+            _ => {}
+        }
+        assert_eq!(status(&shop, "POST", "respond", outcome_of(&decision, "click", "1")).await, 404, "{next}");
+
+        let opt_out = with(outcome_of(&decision, "opt_out", "2"), json!({"outcomeDetails": {"scope": "all"}}));
+        shop.post("respond", opt_out).await;
+        assert!(is_out(&shop, DEVICE).await);
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 0], "{next}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_visitors_late_outcome_counts_unless_its_impression_may_be_forgotten() {
+    let shop = Shop::open().await;
+    shop.show(&shop.recommend(DEVICE).await).await;
+    wait_days(&shop, 2).await;
+    let unseen = shop.recommend(DEVICE).await;
+    wait_days(&shop, 40).await;
+
+    shop.post("respond", outcome_of(&unseen, "click", "1")).await;
+    assert_eq!(impressions_and_clicks(&shop).await, [2, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_visitors_order_counts_once_and_can_be_refunded_with_its_decision() {
+    for signs_in in [false, true] {
+        let shop = Shop::open().await;
+        let decision = shop.recommend(DEVICE).await;
+        let order =
+            |key| with(outcome_of(&decision, "conversion", key), json!({"orderId": "1", "conversionValue": 50}));
+        shop.post("respond", order("first")).await;
+        wait_days(&shop, 31).await;
+        if signs_in {
+            link(&shop, DEVICE, "ann").await;
+        }
+
+        assert_eq!(status(&shop, "POST", "respond", order("second")).await, 404);
+        shop.post("respond", with(order("refund"), json!({"refundId": "r", "conversionValue": -20}))).await;
+        let report = report(&shop).await;
+        assert_eq!([&report["impressions"], &report["conversions"], &report["revenue"]], [1.0, 1.0, 30.0]);
+    }
+}
