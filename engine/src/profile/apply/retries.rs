@@ -264,7 +264,7 @@ impl<L: StateReader> Draft<'_, L> {
         let pending = self.writes.keys.iter().filter(|(tenant, _, key)| key.digest == digest && *tenant == id.tenant);
         let latest = pending.map(|(_, _, key)| key.tag).max().max(stored);
 
-        let tag = u16::try_from(Day::of(at).0).unwrap_or(u16::MAX);
+        let tag = Day::of(at).0;
         if latest < Some(tag) {
             let until = Timestamp((self.now().0 / HORIZON_BUCKET_MS + 2) * HORIZON_BUCKET_MS);
             self.writes.keys.push((id.tenant.clone(), KeyKind::SiteOutcome, KeyEntry { digest, tag, until }));
