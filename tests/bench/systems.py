@@ -2,10 +2,13 @@
 
 import os
 import pathlib
+import random
 import re
+import signal
 import subprocess
 import sys
 import tempfile
+import time
 from contextlib import ExitStack
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
@@ -13,6 +16,8 @@ from nodes import Process, serve, three_nodes
 
 # Removed only at the end. On a disk that discards freed blocks, removing one system's files stalls the syncs of the next one.
 SCRATCH = tempfile.TemporaryDirectory()
+# In `interleave`: the seconds of one turn, and of the pause in which its open calls end.
+TURN, PAUSE = 0.1, 0.02
 HEAD = """
 wrk.method = "POST"
 wrk.headers["Content-Type"] = "application/json"
@@ -60,24 +65,69 @@ class System:
     def cpu(self):
         return sum(process.processor_seconds() for process in self.processes)
 
+    def exact_cpu(self):
+        """Like `cpu`, but not in ticks of 10 ms, and without child processes. The id is that of clock_getcpuclockid(3)."""
+        return sum(time.clock_gettime(~process.pid << 3 | 2) for process in self.processes)
+
+    def start_wrk(self, url, connections, seconds, script, customers=100_000, options=()):
+        path = pathlib.Path(self.folder, f"load-{self.first}.lua")
+        path.write_text(script)
+        self.first += 31_337
+        command = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", *options, "-s", path, url]
+        settings = {"FIRST": str(self.first), "CUSTOMERS": str(customers)}
+        return subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=os.environ | settings)
+
     def load(self, connections, seconds, script=SINGLE, is_spread=False, customers=100_000):
         """Loads the first URL, or all URLs in equal parts. The peer has only one."""
         urls = self.urls if is_spread else self.urls[:1]
-        runs = []
-        path = pathlib.Path(self.folder, "load.lua")
-        path.write_text(script)
         before = self.cpu()
-        for url in urls:
-            self.first += 31_337
-            command = ["wrk", "-t1", f"-c{connections // len(urls)}", f"-d{seconds}s", "-s", path, url]
-            settings = {"FIRST": str(self.first), "CUSTOMERS": str(customers)}
-            runs.append(subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=os.environ | settings))
-        outputs = [re.search(r"RESULT (.*)", run.communicate()[0])[1].split() for run in runs]
+        runs = [self.start_wrk(url, connections // len(urls), seconds, script, customers) for url in urls]
+        outputs = [read_result(run) for run in runs]
         spent = self.cpu() - before
-        requests, failed, lasted, p50, p99, p999 = ([int(value) for value in column] for column in zip(*outputs))
+        requests, failed, lasted, p50, p99, p999 = zip(*outputs)
         count = max(sum(requests), 1) / (2 if script == PAIR else 1)
         return {"us": spent / count * 1e6, "rate": count / max(lasted) * 1e6, "p50": max(p50) / 1000, "p99": max(p99) / 1000,
                 "p99.9": max(p999) / 1000, "failed": sum(failed), "count": count}
+
+
+def read_result(wrk):
+    """Waits for `wrk`, and returns the numbers that its script prints."""
+    return [int(value) for value in re.search(r"RESULT (.*)", wrk.communicate()[0])[1].split()]
+
+
+def interleave(systems, connections, seconds, script):
+    """Loads each system for `seconds`, in short turns. Returns the µs for one call, and the failed calls, of each system.
+
+    All systems meet the same changes in the machine's speed. A waiting system's `wrk` is stopped, so there are no latencies.
+    """
+    turns = round(seconds / TURN)
+    # A stopped `wrk` counts the time too. The margin covers late timers.
+    duration = int(len(systems) * turns * (TURN + PAUSE) * 1.05) + 2
+    spent = dict.fromkeys(systems, 0.0)
+    runs = {}
+
+    with ExitStack() as stack:
+        for system in [system for _ in range(turns) for system in random.sample(systems, len(systems))]:
+            before = system.exact_cpu()
+            if system not in runs:
+                runs[system] = system.start_wrk(system.urls[0], connections, duration, script, options=["--timeout", "30s"])
+                stack.callback(runs[system].kill)
+                end = time.monotonic() + duration + TURN
+            runs[system].send_signal(signal.SIGCONT)
+            time.sleep(TURN)
+            runs[system].send_signal(signal.SIGSTOP)
+            time.sleep(PAUSE)
+            spent[system] += system.exact_cpu() - before
+
+        time.sleep(max(0, end - time.monotonic()))
+        results = []
+        for system in systems:
+            before = system.exact_cpu()
+            runs[system].send_signal(signal.SIGCONT)
+            requests, failed, *_ = read_result(runs[system])
+            count = max(requests, 1) / (2 if script == PAIR else 1)
+            results.append(((spent[system] + system.exact_cpu() - before) / count * 1e6, failed))
+        return results
 
 
 class Proffer(System):
