@@ -106,7 +106,7 @@ pub const BULK_TURN: Duration = Duration::from_millis(20);
 /// Maximum number of calls that a shard handles in one batch, before it checks its mailbox again.
 pub const BATCH_REQUESTS_MAX: usize = 16;
 /// Number of times that a shard's actor lets ready tasks run before it closes a log entry.
-pub const GATHER_ROUNDS: usize = 3;
+pub const GATHER_ROUNDS: usize = 8;
 /// Maximum size of a log entry that a leader builds from waiting commands.
 pub const ENTRY_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of commands in one log entry.
