@@ -1,16 +1,13 @@
 //! A shard's tables of profiles, one for each slot.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use hashbrown::HashTable;
 
 use crate::profile::slots::Slot;
+use crate::profile::store::by_slot::{BySlot, SPREAD};
 use crate::profile::store::entry::StoredEntry;
 use crate::time::Timestamp;
-
-/// An odd number that spreads the low bits of a factor over the high bits of the product (Fibonacci hashing).
-const SPREAD: u64 = 0x9E37_79B9_7F4A_7C15;
 
 /// The profiles of one slot.
 #[derive(Clone, Debug, Default)]
@@ -22,9 +19,8 @@ pub(super) struct Chunk {
     due: VecDeque<(Timestamp, u64)>,
 }
 
-/// The chunks by slot. Clones share chunks and profiles. A write copies only the chunk that it changes.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Chunks(HashTable<(Slot, Arc<Chunk>)>);
+/// The chunks by slot. Clones share chunks and profiles.
+pub(super) type Chunks = BySlot<Chunk>;
 
 /// Returns a profile's slot, and its hash in the slot's table.
 pub(super) fn locate(digest: u64) -> (Slot, u64) {
@@ -32,41 +28,20 @@ pub(super) fn locate(digest: u64) -> (Slot, u64) {
     (Slot::of(digest), digest.wrapping_mul(SPREAD))
 }
 
-fn hash_of(slot: Slot) -> u64 {
-    u64::from(slot.0).wrapping_mul(SPREAD)
-}
-
 impl Chunks {
-    pub(super) fn get(&self, slot: Slot) -> Option<&Chunk> {
-        self.0.find(hash_of(slot), |(known, _)| *known == slot).map(|(_, chunk)| &**chunk)
-    }
-
-    /// Returns a slot's chunk for a change. Creates the chunk, or copies it if a clone shares it.
-    pub(super) fn change(&mut self, slot: Slot) -> &mut Chunk {
-        let place = self.0.entry(hash_of(slot), |(known, _)| *known == slot, |(known, _)| hash_of(*known));
-        Arc::make_mut(&mut place.or_insert_with(|| (slot, Arc::default())).into_mut().1)
-    }
-
-    pub(super) fn retain(&mut self, stays: impl Fn(Slot) -> bool) {
-        self.0.retain(|(slot, _)| stays(*slot));
-    }
-
-    /// Returns the slots that have a chunk, in ascending order.
-    pub(super) fn slots(&self) -> Vec<Slot> {
-        let mut slots = Vec::from_iter(self.0.iter().map(|(slot, _)| *slot));
-        slots.sort_unstable();
-        slots
-    }
-
     /// Returns all entries, in an order that may differ between replicas.
     pub(super) fn entries(&self) -> impl Iterator<Item = &StoredEntry> {
-        self.0.iter().flat_map(|(_, chunk)| &chunk.table)
+        self.values().flat_map(|chunk| &chunk.table)
     }
 }
 
 impl Chunk {
     pub(super) fn first_due(&self) -> Option<Timestamp> {
         self.due.front().map(|(at, _)| *at)
+    }
+
+    pub(super) fn last_due(&self) -> Option<Timestamp> {
+        self.due.back().map(|(at, _)| *at)
     }
 
     /// Returns each pair of expiry time and hash that is due at `now` once, earliest first.

@@ -12,6 +12,7 @@ use bincode::{Decode, Encode};
 use crate::limits::PIECE_BYTES;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::slots::Slot;
+use crate::profile::store::by_slot::BySlot;
 use crate::time::Timestamp;
 
 /// The key tables that a shard has for each tenant.
@@ -72,7 +73,7 @@ fn tag(&[.., high, low]: &Packed) -> u16 {
 }
 
 /// The entries that share one expiry time, in one sorted page for each slot.
-type Bucket = BTreeMap<Slot, Arc<Vec<Packed>>>;
+type Bucket = BySlot<Vec<Packed>>;
 
 /// A table of hashed keys that expire in buckets of time. A clone shares all pages.
 #[derive(Clone, Debug, Default)]
@@ -106,9 +107,14 @@ impl KeyTable {
     /// Returns the tag of a digest that has not expired. It searches one page of each bucket.
     pub(crate) fn get(&self, digest: u64, now: Timestamp) -> Option<u16> {
         self.buckets.iter().rev().take_while(|(until, _)| now < **until).find_map(|(_, bucket)| {
-            let page = bucket.get(&Slot::of(digest))?;
+            let page = bucket.get(Slot::of(digest))?;
             search(page, digest).ok().map(|index| tag(&page[index]))
         })
+    }
+
+    /// Returns the entries of a slot in the newest bucket, which is where a new key goes.
+    pub(super) fn newest_page(&self, slot: Slot) -> Option<&Vec<Packed>> {
+        self.buckets.values().next_back()?.get(slot)
     }
 
     /// Adds an entry, or replaces its tag. O(page).
@@ -131,7 +137,7 @@ impl KeyTable {
     }
 
     fn page_mut(&mut self, until: Timestamp, slot: Slot) -> &mut Vec<Packed> {
-        Arc::make_mut(Arc::make_mut(self.buckets.entry(until).or_default()).entry(slot).or_default())
+        Arc::make_mut(self.buckets.entry(until).or_default()).change(slot)
     }
 
     /// Returns the expiry of the oldest bucket.
@@ -149,8 +155,9 @@ impl KeyTable {
     /// Drops the entries of a slot.
     pub(crate) fn remove_slot(&mut self, slot: Slot) {
         self.buckets.retain(|_, bucket| {
-            if bucket.contains_key(&slot) {
-                self.len -= Arc::make_mut(bucket).remove(&slot).map_or(0, |page| page.len() as u64);
+            if let Some(page) = bucket.get(slot) {
+                self.len -= page.len() as u64;
+                Arc::make_mut(bucket).remove(slot);
             }
             !bucket.is_empty()
         });
@@ -159,17 +166,16 @@ impl KeyTable {
     /// Returns the entries of a slot.
     pub(crate) fn in_slot(&self, slot: Slot) -> impl Iterator<Item = KeyEntry> {
         self.buckets.iter().flat_map(move |(&until, bucket)| {
-            let entries = bucket.get(&slot).into_iter().flat_map(|page| page.iter());
+            let entries = bucket.get(slot).into_iter().flat_map(|page| page.iter());
             entries.map(move |entry| KeyEntry { digest: slot.digest(suffix(entry)), tag: tag(entry), until })
         })
     }
 
     /// Returns the table in pieces of at most twice [`PIECE_BYTES`].
     pub(crate) fn stored(&self) -> impl Iterator<Item = Vec<StoredKeys>> {
-        let pages = self
-            .buckets
-            .iter()
-            .flat_map(|(&until, bucket)| bucket.iter().map(move |(&slot, page)| (until, slot, page)));
+        let pages = self.buckets.iter().flat_map(|(&until, bucket)| {
+            bucket.slots().into_iter().filter_map(move |slot| Some((until, slot, bucket.get(slot)?)))
+        });
         let mut parts = pages.flat_map(|(until, slot, page)| {
             page.chunks(PIECE_BYTES / size_of::<Packed>()).map(move |part| StoredKeys {
                 until,

@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod attributes;
+mod by_slot;
 mod chunks;
 pub(super) mod entry;
 pub(super) mod escrow;

@@ -221,14 +221,25 @@ impl ShardState {
         }
     }
 
-    /// Brings the profiles that several commands will change into the processor's cache. This changes no result.
+    /// Brings the profiles and outcome keys that several commands will use into the processor's cache. This changes no result.
     pub fn prefetch_all<'a>(&self, customers: impl Iterator<Item = (&'a TenantId, &'a CustomerId)>) {
-        let places = customers.map(|(tenant, customer)| locate(self.share.key.digest(tenant, &customer.0)));
-        let tables = Vec::from_iter(places.filter_map(|(slot, hash)| Some((&self.chunks.get(slot)?.table, hash))));
-        prefetch(tables.iter().map(|(table, _)| table.len()));
+        let locate = |(tenant, customer): (&'a TenantId, &CustomerId)| {
+            (tenant, locate(self.share.key.digest(tenant, &customer.0)))
+        };
+        let places = Vec::from_iter(customers.map(locate));
+        let chunks =
+            Vec::from_iter(places.iter().filter_map(|(_, (slot, hash))| Some((self.chunks.get(*slot)?, *hash))));
+        let pages =
+            Vec::from_iter(places.iter().filter_map(|(tenant, (slot, _))| {
+                self.tenant(tenant)?.keys[KeyKind::Outcome as usize].newest_page(*slot)
+            }));
 
         // Each step follows one more pointer.
-        let entries = Vec::from_iter(tables.iter().filter_map(|(table, hash)| table.iter_hash(*hash).next()));
+        prefetch(chunks.iter().map(|(chunk, _)| chunk.table.len()));
+        prefetch(pages.iter().map(|page| page.len()));
+        prefetch(chunks.iter().map(|(chunk, _)| chunk.last_due()));
+        prefetch(pages.iter().map(|page| page.first().copied()));
+        let entries = Vec::from_iter(chunks.iter().filter_map(|(chunk, hash)| chunk.table.iter_hash(*hash).next()));
         prefetch(entries.iter().map(|entry| entry.is_packed()));
         prefetch(entries.iter().map(|entry| entry.first_byte()));
 
