@@ -201,6 +201,11 @@ impl Actor for ShardActor {
         message: ShardMsg,
         body: &mut ShardBody,
     ) -> Result<(), ActorProcessingErr> {
+        if matches!(message, ShardMsg::Work) && body.leader.has_entry_in_flight() {
+            // A write could not be proposed now anyway. The calls that are about to arrive cost less as one batch.
+            tokio::task::yield_now().await;
+        }
+
         let now = body.context.now();
         body.leader.set_time(now);
         let violated = |violation| body.context.violated(violation);
@@ -318,13 +323,26 @@ impl ShardBody {
 
     /// Starts a batch of calls. While the log is backed up, calls stay in the inbox, whose limits then apply.
     fn begin_some(&mut self) {
+        if self.leader.is_held_up() {
+            return;
+        }
+
+        self.fill_batch();
+        self.leader.prefetch_ready();
         for _ in 0..BATCH_REQUESTS_MAX {
             if self.leader.is_held_up() {
                 break;
             }
-            let Some(pending) = self.leader.ready().pop_front().or_else(|| self.context.inbox.next()) else { break };
+            let Some(pending) = self.leader.ready().pop_front() else { break };
             self.begin(pending);
         }
+    }
+
+    /// Moves calls from the inbox to the leader's ready calls, until those are a full batch.
+    fn fill_batch(&mut self) {
+        let ready = self.leader.ready();
+        let room = BATCH_REQUESTS_MAX.saturating_sub(ready.len());
+        ready.extend(std::iter::from_fn(|| self.context.inbox.next()).take(room));
     }
 
     /// Handles a change of leadership. The inbox is open only while this replica leads.
@@ -352,10 +370,8 @@ impl ShardBody {
             return;
         }
 
-        let ready = self.leader.ready();
-        let room = BATCH_REQUESTS_MAX.saturating_sub(ready.len());
-        ready.extend(std::iter::from_fn(|| self.context.inbox.next()).take(room));
-        if ready.is_empty() {
+        self.fill_batch();
+        if self.leader.ready().is_empty() {
             return;
         }
 

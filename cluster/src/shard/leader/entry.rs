@@ -225,6 +225,11 @@ impl ShardLeader {
         self.in_flight.is_empty() && !self.queued.is_empty() && self.queued_bytes < ENTRY_BYTES_MAX
     }
 
+    /// Returns true if an entry awaits its commit, so that no new command can be proposed yet.
+    pub(crate) fn has_entry_in_flight(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
     /// Returns the next log entry to propose; `None` if nothing is queued or an earlier entry awaits its commit.
     pub(crate) fn next_entry(&mut self) -> Option<(Vec<Command>, Leader)> {
         let leader = self.leader?;

@@ -44,8 +44,8 @@ use crate::types::fault_injection::{InjectedFault, free_lent_units, is};
 use crate::types::group::Group;
 use crate::types::invariants::{Invariant, Violation};
 use crate::types::limits::{
-    BULK_TURN, BULK_WAIT_MS, EVIDENCE_REVIEW_DELAY, EVIDENCE_REVIEW_INTERVAL, EVIDENCE_TRIM_PAUSE, LOG_HEAD_TICK_MS,
-    QUEUED_BYTES_MAX, TICK_DUE_MAX, TICK_INTERVAL,
+    BATCH_REQUESTS_MAX, BULK_TURN, BULK_WAIT_MS, EVIDENCE_REVIEW_DELAY, EVIDENCE_REVIEW_INTERVAL, EVIDENCE_TRIM_PAUSE,
+    LOG_HEAD_TICK_MS, QUEUED_BYTES_MAX, TICK_DUE_MAX, TICK_INTERVAL,
 };
 use crate::types::memory::Memory;
 use crate::types::metrics::Stage;
@@ -235,6 +235,14 @@ impl ShardLeader {
         &mut self.ready
     }
 
+    /// Brings the profiles of the [ready](ShardLeader::ready) calls into the processor's cache, if there are several.
+    pub(crate) fn prefetch_ready(&self) {
+        if self.ready.len() > 1 {
+            let batch = self.ready.iter().take(BATCH_REQUESTS_MAX);
+            self.state.prefetch_all(batch.filter_map(|pending| pending.request.customer()));
+        }
+    }
+
     /// Starts or restarts a call. Only a request that [needs a seed](ShardRequest::needs_seed) reads `seed`.
     pub(crate) fn begin(&mut self, mut pending: Box<Pending>, seed: u64) {
         let Some(leader) = self.leader else { return self.answer(pending, Err(not_led())) };
@@ -357,11 +365,11 @@ impl ShardLeader {
             self.in_flight.iter().map(|proposal| Arc::as_ptr(&proposal.command)).eq(commands.iter().map(Arc::as_ptr));
         let is_prepared =
             is_ours && self.in_flight_stage == EntryStage::Prepared && self.leader == Some(position.leader);
+        self.state.prefetch_all(commands.iter().filter_map(|command| command.op.customer()));
         let outcomes = if is_prepared && self.overlay.can_commit() && !commands.iter().any(is_handover) {
             self.commit_in_flight()
         } else {
             self.is_overlay_stale = true;
-            self.state.prefetch_all(commands.iter().filter_map(|command| command.op.customer()));
             commands.iter().map(|command| self.run(position, command)).collect()
         };
         self.check_growth("the shard's minimum catalog revision", fence.0, self.state.fence().0)?;
