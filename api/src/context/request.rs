@@ -107,6 +107,10 @@ impl QueryParams {
     /// # Errors
     /// [`Problem::Invalid`], with one fault for each unknown parameter.
     pub fn only(&self, known: &[&str]) -> Result<(), Problem> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+
         let mut faults = Faults::new();
         faults.within("query", |faults| {
             for name in self.0.keys().filter(|name| !known.contains(&name.as_str())) {
@@ -335,6 +339,10 @@ impl Accepted {
             });
         }
         let Some(given) = headers.get(header::CONTENT_TYPE) else { return Ok(()) };
+        if given == "application/json" {
+            return Ok(());
+        }
+
         let essence = given.to_str().unwrap_or("").split(';').next().unwrap_or("").trim().to_ascii_lowercase();
         let is_json =
             essence == "application/json" || (essence.starts_with("application/") && essence.ends_with("+json"));

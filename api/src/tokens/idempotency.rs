@@ -3,6 +3,7 @@
 use axum::http::HeaderMap;
 use proffer_cluster::requests::CallKey;
 use proffer_engine::value::Value;
+use serde::{Serialize, Serializer};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::limits::IDEMPOTENCY_KEY_BYTES_MAX;
@@ -12,6 +13,9 @@ use crate::wire::value::Json;
 
 /// The body field that may carry the idempotency key. It is left out of the body's hash.
 pub const MEMBER: &str = "idempotencyKey";
+
+/// The room that the body of a usual outcome needs, in bytes.
+const USUAL_BODY_BYTES: usize = 512;
 
 /// Returns the key in the `Idempotency-Key` header, if there is one.
 ///
@@ -32,7 +36,7 @@ pub fn header(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
 ///
 /// # Errors
 /// The key is missing or invalid, or the header and the body differ.
-pub fn required(headers: &HeaderMap, member: Option<&Name>) -> Result<String, Problem> {
+pub fn required<'a>(headers: &'a HeaderMap, member: Option<&'a Name>) -> Result<&'a str, Problem> {
     let pointer = "/idempotencyKey";
     match (header(headers)?, member) {
         (None, None) => {
@@ -42,24 +46,31 @@ pub fn required(headers: &HeaderMap, member: Option<&Name>) -> Result<String, Pr
             pointer,
             "differs from the header Idempotency-Key; send the same key in both, or only one of them",
         )),
-        (Some(key), _) => Ok(key.to_owned()),
-        (None, Some(key)) => Ok(key.0.to_string()),
+        (Some(key), _) => Ok(key),
+        (None, Some(key)) => Ok(&key.0),
     }
 }
 
 /// Returns two hashes: of `route` and the idempotency key, so that routes share no keys, and of `body` with its fields
 /// sorted by name.
 pub fn call_key(route: &str, key: &str, body: &Value) -> CallKey {
-    let canonical = match body {
-        Value::Map(members) if members.contains_key(MEMBER) => {
-            let mut rest = (**members).clone();
-            rest.remove(MEMBER);
-            Value::Map(rest.into())
+    let mut bytes = Vec::with_capacity(USUAL_BODY_BYTES);
+    bytes.extend_from_slice(route.as_bytes());
+    bytes.push(0);
+    bytes.extend_from_slice(key.as_bytes());
+    let key = xxh3_128(&bytes);
+
+    bytes.clear();
+    let mut writer = serde_json::Serializer::new(&mut bytes);
+    let written = match body.as_map() {
+        Some(members) => {
+            let rest = members.iter().filter(|(name, _)| &***name != MEMBER);
+            writer.collect_map(rest.map(|(name, value)| (name, Json(value))))
         }
-        _ => body.clone(),
+        None => Json(body).serialize(&mut writer),
     };
-    let written = serde_json::to_vec(&Json(&canonical)).expect("values can be written");
-    CallKey { key: xxh3_128(format!("{route}\0{key}").as_bytes()), body: xxh3_64(&written) }
+    written.expect("values can be written");
+    CallKey { key, body: xxh3_64(&bytes) }
 }
 
 #[cfg(test)]

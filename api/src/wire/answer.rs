@@ -174,7 +174,7 @@ pub struct StandardEntry<'a> {
     expires_at: Option<String>,
     /// The factors of the score. Returned with `explain`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub explanation: Option<EntryExplanation<'a>>,
+    pub explanation: Option<Box<EntryExplanation<'a>>>,
 }
 
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
@@ -435,8 +435,8 @@ impl<'a> Words<'a> {
             mandatory: chosen.kind == PropositionKind::Mandatory,
             fallback: chosen.kind == PropositionKind::Fallback,
             expires_at: expires.map(iso),
-            explanation: factors.map(|factors| EntryExplanation {
-                ranking_scores: RankingScores::new(factors, self.catalog, chosen.offer),
+            explanation: factors.map(|factors| {
+                Box::new(EntryExplanation { ranking_scores: RankingScores::new(factors, self.catalog, chosen.offer) })
             }),
         }))
     }

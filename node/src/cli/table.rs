@@ -57,7 +57,7 @@ fn row(entry: &Entry<'_>) -> Vec<String> {
                 }
                 _ => "ranked",
             };
-            (entry.rank, entry.offer_name, entry.placement, entry.score, entry.explanation.as_ref(), how)
+            (entry.rank, entry.offer_name, entry.placement, entry.score, entry.explanation.as_deref(), how)
         }
     };
 

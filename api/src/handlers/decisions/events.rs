@@ -40,12 +40,13 @@ pub(super) struct EventAnswer {
 pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: Event = typed(&value)?;
-    let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
-    let request = read(&ctx, body, &key, None).await?;
+    let key_in_body = body.idempotency_key.clone();
+    let key = idempotency::required(&ctx.headers, key_in_body.as_ref())?;
+    let request = read(&ctx, body, key, None).await?;
     refuse_null_refund(&value, "value", request.order.as_ref())?;
     ctx.note_customer(&request.customer);
 
-    let key = ctx.table_key_of(&request.customer, idempotency::call_key("events", &key, &value));
+    let key = ctx.table_key_of(&request.customer, idempotency::call_key("events", key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
 
     // A refund changes its order, whatever its type.

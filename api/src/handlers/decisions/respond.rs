@@ -47,10 +47,10 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Respond = typed(&value)?;
     ctx.note_customer(&CustomerId(body.customer_id.0.clone()));
     let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
-    let request = read(&ctx, &body, &key).await?;
+    let request = read(&ctx, &body, key).await?;
     refuse_null_refund(&value, "conversionValue", request.order.as_ref())?;
 
-    let key = ctx.table_key_of(&request.customer, idempotency::call_key("respond", &key, &value));
+    let key = ctx.table_key_of(&request.customer, idempotency::call_key("respond", key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
     let waiting_for_order = is_waiting_refund(&ctx, &request.customer, request.order.as_ref()).await?;
     let responded = ctx.handle().respond(request, call).await?;

@@ -234,20 +234,18 @@ impl<T: Fact> FactList<T> {
 
     /// Changes the parts. The open tail first gets room for `more` facts, so that it is copied only once.
     fn change_parts(&mut self, more: usize, change: impl FnOnce(&mut Parts<T>)) {
-        let mut parts = match self.0.take().map(Arc::try_unwrap) {
-            None => Parts::new(Vec::with_capacity(more)),
-            Some(Ok(unshared)) => unshared,
-            Some(Err(shared)) => {
-                let mut open = Vec::with_capacity(shared.open.len() + more);
-                open.extend_from_slice(&shared.open);
-                Parts { chunks: shared.chunks.clone(), open, ..*shared }
-            }
-        };
+        let parts = self.0.get_or_insert_with(|| Arc::new(Parts::new(Vec::new())));
+        if Arc::strong_count(parts) > 1 {
+            let mut open = Vec::with_capacity(parts.open.len() + more);
+            open.extend_from_slice(&parts.open);
+            *parts = Arc::new(Parts { chunks: parts.chunks.clone(), open, ..**parts });
+        }
 
+        let parts = Arc::make_mut(parts);
         parts.open.reserve_exact(more);
-        change(&mut parts);
+        change(parts);
         parts.settle();
-        self.0 = (parts.sealed_length + parts.open.len() > 0).then(|| Arc::new(parts));
+        self.0.take_if(|parts| parts.sealed_length + parts.open.len() == 0);
     }
 
     /// Calls `change` with the chunk or the tail that has the fact at `index`, and with that fact's place in it.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use smallvec::smallvec;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
@@ -264,7 +265,8 @@ impl Overlay {
         };
         if let Some(place) = self.profiles.get(id) {
             let profile = written(&self.pending, self.last, place).cloned().unwrap_or_default();
-            copy.pending.push_back(Box::new(Writes { profiles: vec![(id.clone(), profile)], ..Writes::default() }));
+            copy.pending
+                .push_back(Box::new(Writes { profiles: smallvec![(id.clone(), profile)], ..Writes::default() }));
             copy.profiles.insert(id.clone(), Touched { by: self.last, value: 0 });
         }
         copy
