@@ -1,10 +1,9 @@
 //! Bulk writes of opt-outs and rows that have passed validation.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures_util::FutureExt;
 use proffer_cluster::client::in_batches;
-use proffer_cluster::requests::Call;
 use proffer_cluster::types::error::Error;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{CustomerId, OptOut};
@@ -84,9 +83,9 @@ pub(super) async fn write_opt_outs(
     }));
 
     let mut skipped = 0;
-    let mut receivers = BTreeSet::new();
+    let mut receivers = Vec::new();
     let mut suppressions = Vec::new();
-    for ((line, sharing), (customer, patch)) in lines.iter().zip(&sharings).zip(&mut patches) {
+    for (index, ((line, sharing), (customer, patch))) in lines.iter().zip(&sharings).zip(&mut patches).enumerate() {
         if patch.opt_outs.add.is_empty() {
             continue;
         }
@@ -98,7 +97,7 @@ pub(super) async fn write_opt_outs(
         } else if erased_at.is_some() {
             suppressions.push(keep_suppressed(ctx, customer, patch).boxed());
         } else {
-            receivers.extend(sharing.named_receivers());
+            receivers.extend(sharing.named_receivers().map(|receiver| (index, receiver)));
         }
     }
     in_batches(suppressions).await?;
@@ -112,12 +111,52 @@ pub(super) async fn write_opt_outs(
         in_batches(writes.collect()).await?;
     }
 
-    let written = ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline).await;
+    let written = write_with_receivers(ctx, patches, &receivers).await;
     written.map_err(|error| part_written(error, kind, lines))?;
+    Ok(skipped)
+}
+
+/// Writes the patch of each line, and creates the profiles of the customers in `givenTo`, so that the next export can name
+/// them too. Each of the `receivers` has the index of its line, which counts as refused if the profile has no room.
+async fn write_with_receivers(
+    ctx: &RequestContext,
+    patches: Vec<(CustomerId, ProfilePatch)>,
+    receivers: &[(usize, &CustomerId)],
+) -> Result<(), Error> {
+    let asked = patches.len();
+    let mut refused = refusals(ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline).await)?;
+    let mut cause = refused.values().next().cloned();
 
     // This comes last, because a full quota must not keep an opt-out from being stored.
-    in_batches(receivers.iter().map(|receiver| create_receiver(ctx, receiver).boxed()).collect()).await?;
-    Ok(skipped)
+    let creation = ProfilePatch { creates: true, ..ProfilePatch::default() };
+    let creations = receivers.iter().map(|(_, id)| ((*id).clone(), creation.clone())).collect();
+    let created = ctx.handle().patch_profiles(ctx.tenant(), creations, ctx.deadline).await;
+
+    for (place, error) in refusals(created).map_err(|_| Error::Unknown)? {
+        let (line, id) = receivers[place];
+        let reason = Problem::from(error.clone()).detail();
+        let message = format!(
+            "the opt-out is stored, but import this line again, because {:?} in givenTo could not be created: {reason}",
+            id.0
+        );
+        refused.entry(line).or_insert(Error::Invalid(message));
+        cause.get_or_insert(error);
+    }
+
+    let Some(cause) = cause else { return Ok(()) };
+    let applied = asked - refused.len();
+    Err(Error::Partial { applied, asked, refused: refused.into_iter().collect(), cause: Box::new(cause) })
+}
+
+/// Returns the refused items of a bulk write by their index. Fails unless all other items were applied.
+fn refusals(written: Result<usize, Error>) -> Result<BTreeMap<usize, Error>, Error> {
+    match written {
+        Ok(_) => Ok(BTreeMap::new()),
+        Err(Error::Partial { applied, asked, refused, .. }) if applied + refused.len() == asked => {
+            Ok(refused.into_iter().collect())
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Stores the opt-outs of `patch` without the erased `id`, and removes them from the patch. If the id is in use again,
@@ -127,12 +166,6 @@ async fn keep_suppressed(ctx: &RequestContext, id: &CustomerId, patch: &mut Prof
         patch.opt_outs.add.clear();
     }
     Ok(())
-}
-
-/// Creates the profile of a customer in `givenTo`, so that the next export can name them too.
-async fn create_receiver(ctx: &RequestContext, id: &CustomerId) -> Result<(), Error> {
-    let patch = ProfilePatch { creates: true, ..ProfilePatch::default() };
-    ctx.handle().patch_profile(ctx.tenant(), id, patch, Call::until(ctx.deadline)).await
 }
 
 /// Reads `givenTo` and `inheritedFrom` of a valid line.

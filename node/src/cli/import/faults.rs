@@ -7,7 +7,7 @@ use proffer_engine::collections::SortDyn;
 
 use crate::cli::import::source::input::FilePart;
 
-/// Maximum number of errors printed for a file that is refused as a whole.
+/// Maximum number of errors printed for one part of an import. So refused profiles do not hide refused opt-outs.
 const PRINTED_MAX: usize = 50;
 
 pub(super) struct Faults {
@@ -15,7 +15,8 @@ pub(super) struct Faults {
     is_bad: Vec<Vec<bool>>,
     /// The part index, line number and message of each error that is not printed yet.
     pending: Vec<(usize, usize, String)>,
-    count: usize,
+    /// The number of errors that are no longer pending, for each part.
+    counts: Vec<usize>,
     /// True if every bad line must be found and printed.
     pub is_exhaustive: bool,
     /// True if the node found more bad lines than it listed.
@@ -24,7 +25,8 @@ pub(super) struct Faults {
 
 impl Faults {
     pub fn new(parts: usize, is_exhaustive: bool) -> Faults {
-        Faults { is_bad: vec![Vec::new(); parts], pending: Vec::new(), count: 0, is_exhaustive, has_more: false }
+        let counts = vec![0; parts];
+        Faults { is_bad: vec![Vec::new(); parts], pending: Vec::new(), counts, is_exhaustive, has_more: false }
     }
 
     pub fn add(&mut self, part: usize, line: usize, message: String) {
@@ -52,8 +54,8 @@ impl Faults {
         self.pending.sort_dyn_by_key(|(part, line, _)| (*part, *line));
         let erase_bar = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
         for (part, line, message) in self.pending.drain(..) {
-            self.count += 1;
-            if self.is_exhaustive || self.count <= PRINTED_MAX {
+            self.counts[part] += 1;
+            if self.is_exhaustive || self.counts[part] <= PRINTED_MAX {
                 let FilePart { source, kind, .. } = &parts[part];
                 let has_kinds = parts.iter().filter(|other| std::ptr::eq(other.source, *source)).count() > 1;
                 let kind = if has_kinds { format!("{kind}/") } else { String::new() };
@@ -66,9 +68,12 @@ impl Faults {
 impl fmt::Display for Faults {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at_least = if self.has_more { "at least " } else { "" };
-        write!(out, "{at_least}{} {}", self.count, if self.count == 1 { "error" } else { "errors" })?;
-        if self.count > PRINTED_MAX {
-            write!(out, ", of which {PRINTED_MAX} are shown")?;
+        let count: usize = self.counts.iter().sum();
+        write!(out, "{at_least}{count} {}", if count == 1 { "error" } else { "errors" })?;
+
+        let shown: usize = self.counts.iter().map(|count| PRINTED_MAX.min(*count)).sum();
+        if shown < count {
+            write!(out, ", of which {shown} are shown")?;
         }
         Ok(())
     }

@@ -461,12 +461,19 @@ async fn an_opt_in_holds_after_a_move_of_a_customer_whose_alias_has_ended_long_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_import_stores_its_opt_outs_and_fails_if_a_receiver_has_no_room() {
+async fn an_import_stores_its_opt_outs_and_lists_the_line_whose_receiver_has_no_room() {
     let shop = Shop::open().await;
     set_quota(&shop, "profiles", 0).await;
     let line = json!({"customerId": DEVICE, "givenTo": ["ann"]});
-    assert_eq!(status(&shop, "POST", "import/opt-outs", line.clone()).await, 409);
+    let lines = format!("{line}\n{}", json!({"customerId": "visitor:web:other"}));
+    let refused = shop.node.call("POST", "/api/v1/import/opt-outs", &lines).await;
+    assert_eq!(refused.status, 409);
+
+    // `proffer import` goes on with the rest of a file only if the answer accounts for every line.
+    let problem = refused.json();
+    assert_eq!([&problem["applied"], &problem["lines"][0]["line"]], [1, 1]);
     assert!(is_out(&shop, DEVICE).await);
+    assert!(is_out(&shop, "visitor:web:other").await);
 
     set_quota(&shop, "profiles", 1 << 20).await;
     shop.post("import/opt-outs", line).await;
