@@ -146,6 +146,7 @@ impl Visit {
                 customer: decision.customer.clone(),
                 proposition: Some((decision.id, *rank)),
                 decided_at: Some(decision.at),
+                decided_for: Some(decision.customer.clone()),
                 offer: shown.offer,
                 creative: shown.creative,
                 channel: shown.channel,

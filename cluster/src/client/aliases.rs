@@ -14,13 +14,14 @@ use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{LeftBehind, Merge, MergeStep, ShardOp, Sharing};
 use proffer_engine::profile::state::InteractionHistory;
+use proffer_engine::profile::state::left_behind::DecisionOwner;
 use proffer_engine::profile::state::merges::{Arrival, MergeId, Merges, MovedOrder};
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
 use crate::client::merging::{Merging, Pair, in_batches};
 use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
-use crate::requests::{Call, Found};
+use crate::requests::{Call, Found, RespondRequest};
 use crate::types::error::Error;
 use crate::types::limits::MOVES_MAX;
 
@@ -60,6 +61,42 @@ impl Merging {
 }
 
 impl Handle {
+    /// Refuses an outcome whose decision was made for another id, if that id may have left the customer before.
+    /// A device does not report the end of its link, so only its own profile knows.
+    pub(super) async fn check_owner(&self, request: &RespondRequest, deadline: Instant) -> Result<(), Error> {
+        let RespondRequest { tenant, customer, proposition, decided_at, decided_for, order, .. } = request;
+        let (Some((decision, _)), Some(at), Some(id)) = (*proposition, *decided_at, decided_for) else { return Ok(()) };
+        // A refund implies no impression. Its order tells where it belongs.
+        if order.as_ref().is_some_and(|order| order.refund.is_some()) {
+            return Ok(());
+        }
+
+        let person = self.find_profile(tenant, customer, deadline).await?;
+        let arrivals = || person.history().into_iter().flat_map(|history| history.merges.joined());
+        let is_known = person.history().is_some_and(|history| history.offers.has_decision(decision));
+        let has_arrived = arrivals().any(|arrival| arrival.from == *id && at < arrival.at);
+        if person.customer == *id || is_known || has_arrived {
+            return Ok(());
+        }
+
+        let now = self.time()?;
+        let other = self.find_profile(tenant, id, deadline).await?;
+        let unlinked = other.profile.as_ref().filter(|_| other.customer == *id);
+        let owner = match unlinked.map(|profile| profile.history().owner_of(decision, at, now)) {
+            Some(DecisionOwner::LastPerson(into)) => into,
+            Some(DecisionOwner::Current | DecisionOwner::EarlierUser) | None => other.customer,
+        };
+        if owner == person.customer || arrivals().any(|arrival| arrival.is_alias && arrival.from == owner) {
+            return Ok(());
+        }
+
+        Err(Error::NotFound(format!(
+            "send this outcome with the id {:?}, or without the recommendationId: the decision was made for that id, \
+             whose link to this customer has ended, so under this customer's id the proposition",
+            id.0
+        )))
+    }
+
     /// Has a merged id and its parents note the opt-outs and orders that a call under it is about to store in the profile `into`.
     /// Returns the profile that the call must go to, which a concurrent call may have changed.
     ///

@@ -176,7 +176,14 @@ impl Handle {
     /// See [`Error`].
     pub async fn respond(&self, request: RespondRequest, call: Call) -> Result<Responded, Error> {
         let opt_out = request.bare_opt_out();
-        match (self.record(CustomerEvent::Outcome(request), call).await, opt_out) {
+        let is_of_other_id = request.decided_for.as_ref().is_some_and(|id| *id != request.customer);
+        let checked = if is_of_other_id { Box::pin(self.check_owner(&request, call.deadline)).await } else { Ok(()) };
+        let recorded = match checked {
+            Ok(()) => self.record(CustomerEvent::Outcome(request), call).await,
+            Err(error) => Err(error),
+        };
+
+        match (recorded, opt_out) {
             // An opt-out is always stored, also if its decision was erased or has stayed with another person.
             (Err(Error::NotFound(_)), Some(bare)) => Box::pin(self.record(CustomerEvent::Outcome(*bare), call)).await,
             (recorded, _) => recorded,

@@ -5,7 +5,7 @@ use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::limits::PROFILE_TRANSFER_BYTES;
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
-use proffer_engine::profile::apply::retries::{forgotten_before, is_new_outcome};
+use proffer_engine::profile::apply::retries::{is_new_outcome, may_be_forgotten};
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, Plan, plan_respond};
@@ -170,16 +170,21 @@ impl ShardLeader {
         let has_moved =
             |order: &OrderReport| profile.merges().is_some_and(|merges| merges.moved_order(&order.id).is_some());
 
-        let error = match profile.owner_of(decision, at, now) {
+        // The links of a profile that the call has only followed say nothing about the named id.
+        let is_named = digest == self.state.share().key.digest(&id.tenant, &id.customer.0);
+        let owner = if is_named { profile.owner_of(decision, at, now) } else { DecisionOwner::Current };
+
+        let error = match owner {
             DecisionOwner::Current => {
-                let is_old = forgotten_before(&reader, id, now).is_some_and(|horizon| at < horizon);
-                let is_known = || profile.offer_facts().proposition(request.offer, proposition).is_some();
-                if !is_old || is_linked || refunded.is_some() || is_known() {
+                let is_known = profile.offer_facts().proposition(request.offer, proposition).is_some();
+                let decided_for = request.decided_for.as_ref().unwrap_or(&id.customer);
+                let is_safe = is_known || is_linked || refunded.is_some();
+                if is_safe || !may_be_forgotten(&reader, (id, profile), (decided_for, at), now) {
                     return Ok(());
                 }
                 Error::NotFound(
-                    "send this outcome without the recommendationId: the visitor's profile may have expired or been \
-                     evicted since the decision, so the proposition"
+                    "send this outcome without the recommendationId: its decision is from an earlier user of the \
+                     device, or from a visitor's profile that may have expired or been evicted, so the proposition"
                         .to_owned(),
                 )
             }
@@ -193,9 +198,7 @@ impl ShardLeader {
             ),
         };
 
-        // The links of a profile that the call has only followed say nothing about the named id.
-        let is_named = digest == self.state.share().key.digest(&id.tenant, &id.customer.0);
-        if is_named && is_new_outcome(&reader, id, &idempotency(key, now), trust, now) { Err(error) } else { Ok(()) }
+        if is_new_outcome(&reader, id, &idempotency(key, now), trust, now) { Err(error) } else { Ok(()) }
     }
 
     /// Returns true if the customer was erased after the outcome's decision, or else after the outcome's own time.

@@ -231,6 +231,7 @@ pub(super) async fn impression(
         customer: customer(number),
         proposition: decided.map(|(id, _)| (id, 1)),
         decided_at: decided.map(|(_, at)| at),
+        decided_for: None,
         offer,
         creative: CreativeKey::NONE,
         channel: ChannelKey::NONE,

@@ -194,6 +194,7 @@ impl Bench {
             customer: customer(number),
             proposition: None,
             decided_at: None,
+            decided_for: None,
             offer,
             creative: CreativeKey::NONE,
             channel: ChannelKey::NONE,

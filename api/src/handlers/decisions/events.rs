@@ -100,7 +100,7 @@ pub(crate) async fn read(
     let lacks_currency = is_purchase && faults.is_empty() && order.as_ref().is_some_and(|order| order.lacks_currency);
     if let Some(id) = recommendation_id.filter(|_| lacks_currency) {
         let decision_currency = match open(ctx, "/recommendationId", id, (&customer, &customer)).await {
-            Ok(token) => token.currency,
+            Ok((token, _)) => token.currency,
             Err(problem) if problem.retryable() => return Err(problem),
             // An order counts even if its promotion is refused.
             Err(_) => None,

@@ -94,7 +94,9 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
     let key = idempotency::header(&ctx.headers)?.filter(|_| !dry_run);
     let idempotency = key.map(|key| idempotency::call_key("decide", key, &value));
     let supersedes = match &body.supersedes {
-        Some(id) => Some(Box::pin(respond::open(&ctx, "/supersedes", id, (&named, &request.customer))).await?.decision),
+        Some(id) => {
+            Some(Box::pin(respond::open(&ctx, "/supersedes", id, (&named, &request.customer))).await?.0.decision)
+        }
         None => None,
     };
 

@@ -70,9 +70,9 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
 /// Verifies an outcome's `recommendationId`, and resolves its names. `key` is the default id of a refund.
 pub(crate) async fn read(ctx: &RequestContext, body: &Respond, key: &str) -> Result<RespondRequest, Problem> {
     let customer = CustomerId(body.customer_id.0.clone());
-    let token = match &body.recommendation_id {
-        Some(id) => Some(open(ctx, "/recommendationId", id, (&customer, &customer)).await?),
-        None => None,
+    let (token, decided_for) = match &body.recommendation_id {
+        Some(id) => Some(open(ctx, "/recommendationId", id, (&customer, &customer)).await?).unzip(),
+        None => (None, None),
     };
     // Another node may have decided under a revision that this one lacks. After a forced recovery, it may never come.
     let revision = token.as_ref().map_or(ctx.view.revision, |token| token.revision);
@@ -81,7 +81,8 @@ pub(crate) async fn read(ctx: &RequestContext, body: &Respond, key: &str) -> Res
 
     // A node that lags may not know a name yet. The client has to try again, and must not drop the outcome.
     let request = outcome(ctx, catalog, body, key, token.as_ref(), customer);
-    request.map_err(|problem| newer.clone().err().map_or(problem, Problem::from))
+    let request = request.map_err(|problem| newer.clone().err().map_or(problem, Problem::from))?;
+    Ok(RespondRequest { decided_for, ..request })
 }
 
 /// The offer, creative, channel and placement that an outcome refers to.
@@ -159,6 +160,7 @@ fn outcome(
         customer,
         proposition: shown.proposition,
         decided_at,
+        decided_for: None,
         offer: shown.offer,
         creative: shown.creative,
         channel: shown.channel,
@@ -180,7 +182,7 @@ fn outcome(
 }
 
 /// Verifies and decodes a customer's `recommendationId`. It may have been issued for the customer id in the request,
-/// for the profile's current id, or for any id that was merged into the profile.
+/// for the profile's current id, or for any id that was merged into the profile. Also returns that id.
 ///
 /// # Errors
 /// The `recommendationId` belongs to another customer, or has expired.
@@ -189,9 +191,10 @@ pub(super) async fn open(
     pointer: &str,
     id: &str,
     (named, customer): (&CustomerId, &CustomerId),
-) -> Result<Token, Problem> {
+) -> Result<(Token, CustomerId), Problem> {
     let open = |of: &CustomerId| ctx.app.config.token_keys.open(id, ctx.tenant(), of, ctx.now());
     let mut opened = open(named);
+    let mut decided_for = named.clone();
     if opened == Err(Refused::Foreign) && ctx.app.config.token_keys.is_ours(id, ctx.tenant()) {
         let found = ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await?;
         let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
@@ -206,6 +209,7 @@ pub(super) async fn open(
                 return Err(Problem::NotFound(message.to_owned()));
             }
             opened = result;
+            decided_for = id.clone();
         }
     }
 
@@ -215,7 +219,7 @@ pub(super) async fn open(
         Ok(token) if is_lost(&token) => Err(Problem::Expired(
             "the cluster was restored from a backup that is older than this recommendationId; do not retry",
         )),
-        Ok(token) => Ok(token),
+        Ok(token) => Ok((token, decided_for)),
         Err(Refused::Foreign) => Err(Problem::invalid(pointer, Refused::Foreign.to_string())),
         Err(Refused::Expired) => Err(Problem::Expired(
             "the recommendationId is past its outcome window; do not retry, and report future outcomes sooner or \
@@ -397,7 +401,7 @@ pub async fn release(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Release = typed(&ctx.json()?)?;
     let customer = CustomerId(body.customer_id.0.clone());
     ctx.note_customer(&customer);
-    let token = open(&ctx, "/recommendationId", &body.recommendation_id, (&customer, &customer)).await?;
+    let (token, _) = open(&ctx, "/recommendationId", &body.recommendation_id, (&customer, &customer)).await?;
 
     let proposition_count = token.propositions.len();
     let mut faults = Faults::new();

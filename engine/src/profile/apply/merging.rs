@@ -11,7 +11,6 @@ use crate::codec::encoded_len;
 use crate::keys::{CustomerId, OptOut, Symbol, TenantId};
 use crate::limits::{ALIAS_END_RETRY_MS, MERGED_MS, PROFILE_TRANSFER_BYTES};
 use crate::profile::apply::draft::Draft;
-use crate::profile::apply::retries::forgotten_before;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
@@ -179,6 +178,7 @@ impl ProfileTransfer {
             former_ids: profile.merges().map_or(&[][..], Merges::former_ids).to_vec(),
             merged_before: profile.away().map_or(Timestamp(0), |away| away.merged_before),
             sealed_at: profile.away().map_or(Timestamp(0), |away| away.at),
+            known_since: profile.away().map_or(Timestamp(0), |away| away.known_since.max(away.user_since)),
             arrivals: profile.merges().map_or(&[][..], Merges::arrivals).to_vec(),
         }
     }
@@ -386,6 +386,7 @@ impl<L: StateReader> Draft<'_, L> {
                 is_alias,
                 parent,
                 ended_at: Timestamp(0),
+                known_since: Timestamp(0),
             })
         });
         Ok(())
@@ -403,7 +404,8 @@ impl<L: StateReader> Draft<'_, L> {
             unlink(profile, self.now());
         }
         profile.check_active(self.now())?;
-        let known_since = self.known_since(merge, profile);
+        let known_since =
+            self.known_since(&ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() });
         let interactions = profile.interactions.get_or_insert_default();
         if interactions.merges.is_open() {
             return Err(Refusal::Unmergeable(Unmergeable::Busy));
@@ -413,13 +415,14 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let units = self.give_up_units(interactions);
         let merged_before = interactions.merges.merged_before();
-        let user_since = interactions.merges.begin_link(into, known_since, self.now());
+        let (user_since, known_since) = interactions.merges.begin_link(into, known_since, self.now());
         let away = Away {
             merge: merge.merge,
             into: into.clone(),
             at: self.now(),
             merged_before,
             user_since,
+            known_since,
             leaving: Leaving::Sealed(Box::new(units)),
         };
         interactions.merges.replace_away(Some(away), self.now());
@@ -429,13 +432,6 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::ProfileTooLarge);
         }
         Ok(())
-    }
-
-    /// Returns the time from which the source of `merge` has forgotten none of its decisions.
-    fn known_since(&self, merge: &Merge, profile: &Profile) -> Timestamp {
-        let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
-        let Some(horizon) = forgotten_before(self.reader(), &id, self.now()) else { return Timestamp::default() };
-        profile.exposures.first_at().map_or(horizon, |first| first.min(horizon))
     }
 
     fn receive(&mut self, profile: &mut Profile, merge: &Merge, transfer: &ProfileTransfer) -> Result<(), Refusal> {
@@ -505,6 +501,9 @@ impl<L: StateReader> Draft<'_, L> {
         // The same id may have come before, and have been used anew since.
         profile.interactions.get_or_insert_default().merges.change(|known| {
             known.arrivals.retain(|arrival| arrival.merge == merge.merge || arrival.from != from);
+            for arrival in known.arrivals.iter_mut().filter(|arrival| arrival.merge == merge.merge) {
+                arrival.known_since = transfer.known_since;
+            }
             let inherited = transfer.arrivals.iter().filter(|arrival| arrival.from != merge.customer);
             known.arrivals.extend(inherited.map(|arrival| arrival.inherited_in(merge.merge, &from)));
             known.former_ids.extend(transfer.former_ids.iter().chain([&own]));

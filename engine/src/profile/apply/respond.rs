@@ -48,7 +48,11 @@ impl<L: StateReader> Draft<'_, L> {
             |named: &PropositionFact| profile.offer_facts().proposition(respond.offer, named.id()).is_none();
         let brought = respond.named_proposition(self.now()).filter(is_unknown);
 
-        self.restore_impression(&id, &mut profile, respond);
+        // The proposition may have had outcomes before its visitor was evicted.
+        if let Some(proposition) = brought {
+            self.restore_outcomes(&id, &mut profile.interactions.get_or_insert_default().offers, proposition);
+        }
+
         let responded = match respond.order.as_deref() {
             Some(order) => self.record_order(&id, &mut profile, respond, order)?,
             None if respond.opt_out.is_some() && !self.has_room(&profile, Write::Reversal) => {
@@ -76,19 +80,6 @@ impl<L: StateReader> Draft<'_, L> {
     fn log_only(&mut self, id: &ProfileId, respond: &Respond) -> Responded {
         self.log(id, RecordBody::Outcome(Box::new(respond.logged(self.origin()))));
         Responded::default()
-    }
-
-    /// Brings back the impression that the named proposition had before its visitor was evicted, without counting it.
-    fn restore_impression(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) {
-        let Some(named) = respond.named_proposition(self.now()) else { return };
-        let Some(is_evidence) = self.kept_impression(id, named.id()) else { return };
-
-        let facts = &mut profile.interactions.get_or_insert_default().offers;
-        if facts.proposition(respond.offer, named.id()).is_none() {
-            let evidence = if is_evidence { Evidence::Impression } else { Evidence::Nothing };
-            facts.add_proposition(PropositionFact { is_joined: true, evidence, ..named });
-            facts.add_outcome(OutcomeFact::new(named.shown, IMPRESSION, Some(named.id()), named.until));
-        }
     }
 
     /// Counts an outcome without an order, and adds it to the history.

@@ -242,15 +242,18 @@ impl<L: StateReader> Draft<'_, L> {
         self.writes.profiles.push((id, Profile { visitor, ..Profile::default() }));
     }
 
-    /// Keeps the later outcomes of a dropped visitor's decisions from implying an impression that was counted already.
+    /// Keeps the later outcomes of a dropped visitor's decisions from counting what was counted already.
     fn forget_decisions(&mut self, id: &ProfileId, history: &InteractionHistory, keeps_keys: bool) {
         let now = self.now();
         let propositions = history.offers.propositions();
         let shown = || propositions.iter().filter(|known| known.is_joined);
 
-        for recent in shown().filter(|known| keeps_keys && now.since_ms(known.shown.at()) < DAY_MS) {
-            // Only the first positive outcome of a proposition is evidence.
-            self.keep_impression(id, recent.id(), recent.evidence == Evidence::Impression);
+        let recent = || shown().filter(|known| now.since_ms(known.shown.at()) < DAY_MS);
+        for proposition in recent().filter(|_| keeps_keys) {
+            self.keep_outcomes(id, &history.offers, proposition);
+        }
+        if let Some(last) = recent().next_back() {
+            self.keep_time(id, last.shown.at(), keeps_keys);
         }
 
         let link_end = history.merges.link_end(now).filter(|end| !keeps_link_end(*end, now));

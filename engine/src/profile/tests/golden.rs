@@ -518,7 +518,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let steps: [(MergeStep, &[u8]); 17] = [
         (expect.clone(), b"\0\x03bob\0"),
         (seal.clone(), b"\x01\x03bob"),
-        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
+        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
         (MergeStep::Leave, b"\x03"),
         (MergeStep::Settle, b"\x04"),
         (MergeStep::Abandon, b"\x05"),
@@ -540,15 +540,15 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         assert_eq!(decode::<ShardOp>("merge", &bytes).unwrap(), merge(step));
     }
     let kept: [(&[MergeStep], &[u8]); 4] = [
-        (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0\0\0\x01\0\0\0\0"),
-        (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0\0\0\0\0\0"),
+        (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0\0\0\x01\0\0\0\0\0"),
+        (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0\0\0\0\0\0\0"),
         (
             &[seal.clone(), MergeStep::Leave],
-            b"\x01\x07\x03bob\xfb\xd0\x07\xfb\xd0\x07\0\x01\xfd\xfe\xff\xff\xff\xff\xff\xff\xff\0\0\0\0",
+            b"\x01\x07\x03bob\xfb\xd0\x07\xfb\xd0\x07\0\0\x01\xfd\xfe\xff\xff\xff\xff\xff\xff\xff\0\0\0\0",
         ),
         (
             &[seal.clone(), MergeStep::Leave, MergeStep::Unlink],
-            b"\x01\x07\x03bob\xfb\xd0\x07\xfb\xd0\x07\0\x02\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\xfb\xd0\x07\0\0\x01\xfb\xd0\x07",
+            b"\x01\x07\x03bob\xfb\xd0\x07\xfb\xd0\x07\0\0\x02\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\xfb\xd0\x07\0\0\x01\xfb\xd0\x07",
         ),
     ];
     for (steps, bytes) in kept {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::undoing::{DEVICE, delete, is_out, link, person_of};
+use super::undoing::{DEVICE, delete, is_out, link, person_of, set_quota};
 use super::{status, wait_days};
 use crate::real_cases::Shop;
 use crate::real_cases::refunds::with;
@@ -73,7 +73,8 @@ async fn the_next_user_of_a_device_gets_no_outcome_of_an_earlier_decision_but_it
 
         assert_eq!(shop.post("respond", first).await["duplicate"], true);
         let second = with(click.clone(), json!({"idempotencyKey": "second"}));
-        assert_eq!(status(&shop, "POST", "respond", second).await, 404);
+        assert_eq!(status(&shop, "POST", "respond", second.clone()).await, 404);
+        assert_eq!(status(&shop, "POST", "respond", with(second, json!({"customerId": "ben"}))).await, 404);
 
         shop.report("respond", with(click, json!({"outcome": "opt_out", "outcomeDetails": {"scope": "all"}}))).await;
         assert!(is_out(&shop, DEVICE).await);
@@ -179,4 +180,167 @@ async fn an_expired_visitors_order_counts_once_and_can_be_refunded_with_its_deci
         let report = report(&shop).await;
         assert_eq!([&report["impressions"], &report["conversions"], &report["revenue"]], [1.0, 1.0, 30.0]);
     }
+}
+
+/// Evicts the device by filling the table of visitors with other ones.
+async fn evict(shop: &Shop) {
+    shop.put(&format!("profiles/{DEVICE}"), json!({"attributes": {"mark": 1}})).await;
+    shop.node.clock.advance(Duration::from_secs(1));
+    set_quota(shop, "visitors", 4).await;
+    for other in 0..60 {
+        shop.put(&format!("profiles/visitor:web:{other}"), json!({"attributes": {"a": 1}})).await;
+    }
+
+    // A device with a server's order keeps a profile.
+    let rest = shop.node.call("GET", &format!("/api/v1/profiles/{DEVICE}"), "").await.json();
+    assert_eq!(rest["attributes"]["mark"], Value::Null);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sign_in_does_not_make_a_dropped_visitors_impression_count_again() {
+    for (is_evicted, days) in [(true, 0), (true, 2), (false, 31)] {
+        let shop = Shop::open().await;
+        let decision = shop.recommend(DEVICE).await;
+        shop.show(&decision).await;
+        if is_evicted {
+            evict(&shop).await;
+        }
+        wait_days(&shop, days).await;
+        link(&shop, DEVICE, "ann").await;
+        link(&shop, "ann", "ben").await;
+
+        for (id, outcome) in [DEVICE, "ann", "ben"].into_iter().flat_map(|id| [(id, "impression"), (id, "click")]) {
+            let body = with(outcome_of(&decision, outcome, outcome), json!({"customerId": id}));
+            assert_eq!(status(&shop, "POST", "respond", body).await, 404, "{outcome} of {id} after {days} days");
+        }
+
+        let opt_out = with(outcome_of(&decision, "opt_out", "out"), json!({"outcomeDetails": {"scope": "all"}}));
+        shop.post("respond", opt_out).await;
+        assert!(is_out(&shop, "ben").await);
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 0], "after {days} days");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sign_in_after_an_eviction_keeps_the_decisions_that_nobody_has_forgotten() {
+    let shop = Shop::open().await;
+    let own = shop.recommend("ann").await;
+    let restored = shop.recommend(DEVICE).await;
+    shop.show(&restored).await;
+    evict(&shop).await;
+
+    shop.post("respond", outcome_of(&restored, "impression", "1")).await;
+    shop.node.clock.advance(Duration::from_secs(10));
+    let later = shop.recommend(DEVICE).await;
+    link(&shop, DEVICE, "ann").await;
+
+    shop.post("respond", outcome_of(&restored, "click", "2")).await;
+    shop.post("respond", outcome_of(&later, "click", "3")).await;
+    shop.post("respond", with(outcome_of(&own, "click", "4"), json!({"customerId": "ann"}))).await;
+    assert_eq!(impressions_and_clicks(&shop).await, [3, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outcome_is_still_a_repeat_after_an_eviction() {
+    let shop = Shop::open().await;
+    let decision = shop.recommend(DEVICE).await;
+    let conversion = |key| with(outcome_of(&decision, "conversion", key), json!({"conversionValue": 50}));
+    shop.post("respond", conversion("1")).await;
+
+    // The click brings the proposition back, and the second eviction must not forget the conversion.
+    evict(&shop).await;
+    assert_eq!(shop.post("respond", outcome_of(&decision, "click", "2")).await["repeat"], false);
+    assert_eq!(shop.post("respond", conversion("3")).await["repeat"], true);
+    evict(&shop).await;
+    assert_eq!(shop.post("respond", outcome_of(&decision, "click", "4")).await["repeat"], true);
+    assert_eq!(shop.post("respond", conversion("5")).await["repeat"], true);
+
+    let report = report(&shop).await;
+    let counts = ["impressions", "clicks", "conversions", "revenue"].map(|name| report[name].clone());
+    assert_eq!(counts, [1.0, 1.0, 1.0, 50.0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_proposition_returns_with_all_its_outcomes_and_takes_them_to_a_sign_in() {
+    let shop = Shop::open().await;
+    let decision = shop.recommend(DEVICE).await;
+    let conversion = |key, fields| with(outcome_of(&decision, "conversion", key), fields);
+    shop.post("respond", outcome_of(&decision, "click", "1")).await;
+    shop.post("respond", conversion("2", json!({"orderId": "a", "conversionValue": 50}))).await;
+    evict(&shop).await;
+
+    shop.post("respond", outcome_of(&decision, "impression", "3")).await;
+    link(&shop, DEVICE, "ann").await;
+    assert_eq!(shop.post("respond", outcome_of(&decision, "click", "4")).await["repeat"], true);
+    for (key, order) in [("5", json!({})), ("6", json!({"orderId": "a"}))] {
+        let body = conversion(key, with(order, json!({"conversionValue": 50})));
+        assert_eq!(shop.post("respond", body).await["repeat"], true, "{key}");
+    }
+
+    shop.post("respond", conversion("7", json!({"orderId": "b", "conversionValue": 7}))).await;
+    shop.post("respond", conversion("8", json!({"orderId": "a", "refundId": "r", "conversionValue": -20}))).await;
+    let report = report(&shop).await;
+    let counts = ["impressions", "clicks", "conversions", "revenue"].map(|name| report[name].clone());
+    assert_eq!(counts, [1.0, 1.0, 2.0, 37.0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_eviction_without_room_for_keys_refuses_the_outcomes_of_its_decisions() {
+    for signs_in in [false, true] {
+        let shop = Shop::open().await;
+        set_quota(&shop, "siteOutcomeKeys", 0).await;
+        let decision = shop.recommend(DEVICE).await;
+        shop.post("respond", outcome_of(&decision, "click", "1")).await;
+        evict(&shop).await;
+        if signs_in {
+            link(&shop, DEVICE, "ann").await;
+        }
+
+        assert_eq!(status(&shop, "POST", "respond", outcome_of(&decision, "click", "2")).await, 404);
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 1]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_from_after_the_end_of_a_link_is_not_the_former_persons() {
+    for (id, next) in [DEVICE, "lead"].into_iter().flat_map(|id| [(id, "nobody"), (id, "ben")]) {
+        let shop = Shop::open().await;
+        link(&shop, id, "ann").await;
+        shop.node.clock.advance(Duration::from_secs(1));
+        delete(&shop, &format!("{id}/alias")).await;
+        shop.node.clock.advance(Duration::from_secs(1));
+
+        let decision = shop.recommend(id).await;
+        shop.show(&decision).await;
+        if next == "ben" {
+            link(&shop, id, "ben").await;
+        }
+
+        let of_ann = |outcome| with(outcome_of(&decision, outcome, outcome), json!({"customerId": "ann"}));
+        assert_eq!(status(&shop, "POST", "respond", of_ann("click")).await, 404, "{id}, {next}");
+        shop.post("respond", with(of_ann("opt_out"), json!({"outcomeDetails": {"scope": "all"}}))).await;
+        assert!(is_out(&shop, "ann").await);
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 0], "{id}, {next}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_person_can_answer_an_unrecorded_decision_of_a_device_from_before_its_sign_out() {
+    let shop = Shop::open().await;
+    shop.import(json!({"offers": [{"id": "a", "name": "A", "status": "active", "caps": []}]})).await;
+    let pause = || shop.node.clock.advance(Duration::from_secs(1));
+
+    let before = shop.recommend(DEVICE).await;
+    pause();
+    link(&shop, DEVICE, "ann").await;
+    pause();
+    let during = [shop.recommend(DEVICE).await, shop.recommend(DEVICE).await];
+    let click = |decision, key| with(outcome_of(decision, "click", key), json!({"customerId": "ann"}));
+    shop.post("respond", click(&during[0], "1")).await;
+
+    pause();
+    delete(&shop, &format!("{DEVICE}/alias")).await;
+    shop.post("respond", click(&during[1], "2")).await;
+    shop.post("respond", click(&before, "3")).await;
+    assert_eq!(impressions_and_clicks(&shop).await, [3, 3]);
 }

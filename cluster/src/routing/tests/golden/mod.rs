@@ -152,6 +152,7 @@ pub(crate) fn messages() -> Vec<Message> {
         customer: customer("c"),
         proposition: Some((DecisionId(1), 2)),
         decided_at: Some(Timestamp(3)),
+        decided_for: Some(customer("d")),
         offer: OfferKey(6),
         creative: CreativeKey(7),
         channel: ChannelKey(8),
