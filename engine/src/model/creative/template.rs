@@ -80,7 +80,7 @@ pub fn placeholders(content: &Value) -> BTreeSet<&str> {
 /// Returns true if `content` has a placeholder. Allocates nothing for content without double braces.
 pub fn has_placeholders(content: &Value) -> bool {
     match content {
-        Value::Text(text) => text.contains('{') && !placeholders(content).is_empty(),
+        Value::Text(text) => text.contains("{{") && !placeholders(content).is_empty(),
         Value::List(items) => items.iter().any(has_placeholders),
         Value::Map(members) => members.values().any(has_placeholders),
         Value::Null | Value::Bool(_) | Value::Number(_) => false,
