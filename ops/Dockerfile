@@ -1,6 +1,6 @@
 # An image of one node: docker build -f ops/Dockerfile -t proffer .
-# To pin the build's base, pass --build-arg RUST_IMAGE=rust:1.95-trixie@sha256:DIGEST. The release workflow does so.
-ARG RUST_IMAGE=rust:1.95-trixie
+# To pin the build's base, pass --build-arg RUST_IMAGE=rust:1.100-trixie@sha256:DIGEST. The release workflow does so.
+ARG RUST_IMAGE=rust:1.100-trixie
 FROM ${RUST_IMAGE} AS build
 # Debian's mirrors drop a version once it is replaced, so pinned versions would break the build.
 # hadolint ignore=DL3008

@@ -198,7 +198,7 @@ impl Gated {
 
             if everywhere && let Some(revision) = revision_of(&answer) {
                 // Operators write to other tenants.
-                let tenant = Some(&identity.tenant).filter(|_| !is_for_operators(route));
+                let tenant = (!is_for_operators(route)).then_some(&identity.tenant);
                 wait_everywhere(app, tenant, revision, deadline).await?;
             }
             Ok(answer)

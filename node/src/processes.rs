@@ -102,7 +102,7 @@ pub async fn addresses(first: u16, count: u16) -> anyhow::Result<Vec<[SocketAddr
         held.push(TcpListener::bind(local(0)).await?);
     }
     let drawn = held.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
-    Ok(drawn.chunks_exact(2).map(|pair| [pair[0], pair[1]]).collect())
+    Ok(drawn.as_chunks().0.to_vec())
 }
 
 /// Waits until the cluster has `nodes` nodes, all up, with a leader for every group and a node to spare if it has at

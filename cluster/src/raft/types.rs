@@ -32,13 +32,13 @@ pub(super) type LogId = openraft::LogId<LeaderId<u64, u64>>;
 /// Openraft's vote type.
 pub(super) type Vote = openraft::Vote<LeaderId<u64, u64>>;
 /// A membership configuration with its position in the log.
-pub(super) type StoredMembership = openraft::StoredMembership<LeaderId<u64, u64>, u64, ReplicaNode>;
+pub(super) type StoredMembership = openraft::StoredMembership<LeaderId<u64, u64>, Membership>;
 /// A group's membership configuration.
 pub(super) type Membership = openraft::Membership<u64, ReplicaNode>;
 /// Openraft's log entry type.
 pub(super) type Entry = openraft::type_config::alias::EntryOf<Types>;
 /// The payload of a log entry.
-pub(super) type Payload = openraft::EntryPayload<Proposal, u64, ReplicaNode>;
+pub(super) type Payload = openraft::EntryPayload<Proposal, Membership>;
 /// Openraft's snapshot metadata type.
 pub(super) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 

@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use proffer_engine::codec::DecodeError;
 use proffer_engine::profile::command::Position;
 
@@ -41,7 +41,8 @@ pub(crate) struct Append {
 pub(crate) struct Ballot {
     vote: VoteBytes,
     last: Option<Position>,
-    transfer: bool,
+    /// The vote of the leader that has handed its leadership to the candidate, if any.
+    transfer_from: Option<VoteBytes>,
 }
 
 /// One part of a snapshot. Each part is acknowledged before the next is sent, which bounds memory on both sides.
@@ -78,9 +79,11 @@ pub(crate) enum RaftAnswer {
 /// The result of an append request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum Appended {
-    All,
+    /// The replica's log matches the leader's up to this entry.
     Through(Option<Position>),
-    Conflict,
+    /// The replica lacks this entry, which precedes those of the request. The leader then searches for the last common one.
+    Conflict(Position),
+    /// The replica knows a newer leader.
     HigherVote(VoteBytes),
 }
 
@@ -131,21 +134,19 @@ impl Append {
 }
 
 impl Appended {
-    pub(super) fn new(response: &AppendEntriesResponse<Types>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Appended::All,
-            AppendEntriesResponse::PartialSuccess(through) => Appended::Through(position(through)),
-            AppendEntriesResponse::Conflict => Appended::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote(vote.into()),
+    pub(super) fn new(result: &AppendResult<Types>) -> Self {
+        match result {
+            Ok(through) => Appended::Through(position(through)),
+            Err(AppendError::Conflict { log_id, hint: _ }) => Appended::Conflict(position_of(log_id)),
+            Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote.into()),
         }
     }
 
-    pub(super) fn read(self) -> AppendEntriesResponse<Types> {
+    pub(super) fn read(self) -> AppendResult<Types> {
         match self {
-            Appended::All => AppendEntriesResponse::Success,
-            Appended::Through(through) => AppendEntriesResponse::PartialSuccess(through.map(log_id_of)),
-            Appended::Conflict => AppendEntriesResponse::Conflict,
-            Appended::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
+            Appended::Through(through) => Ok(through.map(log_id_of)),
+            Appended::Conflict(missing) => Err(AppendError::Conflict { log_id: log_id_of(missing), hint: None }),
+            Appended::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
         }
     }
 }
@@ -155,13 +156,13 @@ impl Ballot {
         Ballot {
             vote: (&request.vote).into(),
             last: position(&request.last_log_id),
-            transfer: request.leadership_transfer,
+            transfer_from: request.leadership_transfer_from.as_ref().map(VoteBytes::from),
         }
     }
 
     pub(super) fn read(self) -> VoteRequest<Types> {
         let mut request = VoteRequest::new(self.vote.into(), self.last.map(log_id_of));
-        request.leadership_transfer = self.transfer;
+        request.leadership_transfer_from = self.transfer_from.map(Vote::from);
         request
     }
 }
@@ -192,13 +193,13 @@ mod tests {
         let vote = VoteBytes::from(&Vote { leader_id: leader_id(LEADER), committed: true });
         let last = Some(AT);
         let append = Append { vote, previous: last, first: 10, entries: vec![vec![1, 2]], committed: None };
-        let ballot = Ballot { vote, last, transfer: true };
+        let ballot = Ballot { vote, last, transfer_from: Some(vote) };
         let fragments = Fragments { list: vec![vec![5, 6], vec![7]], is_cut: true, is_last: false };
         let part = SnapshotPart { vote, meta: vec![3], number: 4, fragments };
         let messages: [(RaftMessage, &[u8]); 5] = [
             (RaftMessage::Append(append), &[0, 7, 251, 44, 1, 1, 1, 7, 251, 44, 1, 9, 10, 1, 2, 1, 2, 0]),
-            (RaftMessage::Vote(ballot.clone()), &[1, 7, 251, 44, 1, 1, 1, 7, 251, 44, 1, 9, 1]),
-            (RaftMessage::PreVote(ballot), &[2, 7, 251, 44, 1, 1, 1, 7, 251, 44, 1, 9, 1]),
+            (RaftMessage::Vote(ballot.clone()), &[1, 7, 251, 44, 1, 1, 1, 7, 251, 44, 1, 9, 1, 7, 251, 44, 1, 1]),
+            (RaftMessage::PreVote(ballot), &[2, 7, 251, 44, 1, 1, 1, 7, 251, 44, 1, 9, 1, 7, 251, 44, 1, 1]),
             (
                 RaftMessage::Transfer { from: vote, to: 300, last },
                 &[3, 7, 251, 44, 1, 1, 251, 44, 1, 1, 7, 251, 44, 1, 9],
@@ -209,11 +210,10 @@ mod tests {
             assert_eq!(encode(&message), bytes, "{message:?}");
             assert_eq!(decode::<RaftMessage>("message", bytes).unwrap(), message);
         }
-        let answers: [(RaftAnswer, &[u8]); 10] = [
-            (RaftAnswer::Append(Appended::All), &[0, 0]),
-            (RaftAnswer::Append(Appended::Through(last)), &[0, 1, 1, 7, 251, 44, 1, 9]),
-            (RaftAnswer::Append(Appended::Conflict), &[0, 2]),
-            (RaftAnswer::Append(Appended::HigherVote(vote)), &[0, 3, 7, 251, 44, 1, 1]),
+        let answers: [(RaftAnswer, &[u8]); 9] = [
+            (RaftAnswer::Append(Appended::Through(last)), &[0, 0, 1, 7, 251, 44, 1, 9]),
+            (RaftAnswer::Append(Appended::Conflict(AT)), &[0, 1, 7, 251, 44, 1, 9]),
+            (RaftAnswer::Append(Appended::HigherVote(vote)), &[0, 2, 7, 251, 44, 1, 1]),
             (RaftAnswer::Vote { vote, granted: true, last }, &[1, 7, 251, 44, 1, 1, 1, 1, 7, 251, 44, 1, 9]),
             (RaftAnswer::Transfer(Ok(())), &[2, 0]),
             (RaftAnswer::Transfer(Err("no".to_owned())), &[2, 1, 2, b'n', b'o']),

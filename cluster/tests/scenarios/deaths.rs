@@ -29,7 +29,7 @@ struct DeadlyEntropy {
 
 impl Entropy for DeadlyEntropy {
     fn fill(&self, bytes: &mut [u8]) {
-        let armed = self.deaths.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
+        let armed = self.deaths.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
         assert!(!armed, "a fault of the test's making");
         self.inner.fill(bytes);
     }

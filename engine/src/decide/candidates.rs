@@ -187,7 +187,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
             !excluded
         };
 
-        let mut found = smallvec::SmallVec::<[&'b Content; 4]>::new();
+        let mut found = smallvec::SmallVec::<&'b Content, 4>::new();
         if placement == PlacementKey::NONE || mode == PlacementMatchMode::None {
             found.extend(on_channel().filter(&mut usable).map(|(_, content)| content));
         } else {

@@ -257,7 +257,7 @@ pub(crate) struct History<'a> {
     /// The profile; `None` if the decision ignores its impressions.
     profile: Option<&'a Profile>,
     /// The distinct offers in the history, sorted by key. Only some rules and policies need them.
-    seen: OnceCell<SmallVec<[Seen; HISTORY]>>,
+    seen: OnceCell<SmallVec<Seen, HISTORY>>,
     /// The number of impressions that the profile still stores.
     total: u64,
     /// The start of the longest window in which a rule has counted one offer, and its impressions, sorted by offer.
@@ -467,8 +467,8 @@ fn unlisted_offers(profile: &Profile) -> impl Iterator<Item = OfferKey> {
 }
 
 /// Summarizes by offer a profile's impressions, and those that strict contact policies have reserved. O(kinds · log).
-fn summarize(snapshot: &Snapshot, profile: &Profile) -> SmallVec<[Seen; HISTORY]> {
-    let mut seen = SmallVec::<[Seen; HISTORY]>::new();
+fn summarize(snapshot: &Snapshot, profile: &Profile) -> SmallVec<Seen, HISTORY> {
+    let mut seen = SmallVec::<Seen, HISTORY>::new();
     seen.reserve_exact(profile.exposures.kinds_max());
     for Kind { last, count } in profile.exposures.kinds() {
         let times = count.get();

@@ -100,7 +100,7 @@ fn run_stages<'a>(
     // Fill: rank the remaining offers and choose among them.
     let pools = Pools::new(ctx, &evaluation, lanes.len(), binding, scratch);
     let mut filling = Filling::new(ctx, &evaluation, pools, scratch);
-    let mut outcomes: SmallVec<[Filled; 1]> = lanes.iter().map(|_| Filled::default()).collect();
+    let mut outcomes: SmallVec<Filled, 1> = lanes.iter().map(|_| Filled::default()).collect();
     fill(&mut filling, &lanes, &mut outcomes, scratch);
 
     // Answer: turn the picks into propositions, and note what learning and traces need.

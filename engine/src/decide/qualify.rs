@@ -30,13 +30,13 @@ use crate::value::Value;
 #[derive(Default)]
 pub(crate) struct Contact<'a> {
     /// The policies that the flow selects and that can bar anything, ordered by priority, then first key.
-    pub(super) policies: SmallVec<[&'a Policy; 16]>,
+    pub(super) policies: SmallVec<&'a Policy, 16>,
     pub(super) blocked: LazyBitset,
     pub(super) lifted: LazyBitset,
     /// The policies whose scope depends on the slot.
-    pub(super) by_slot: SmallVec<[&'a Policy; 8]>,
+    pub(super) by_slot: SmallVec<&'a Policy, 8>,
     /// The policies that consider earlier choices of the same response.
-    pub(super) counting: SmallVec<[&'a Policy; 8]>,
+    pub(super) counting: SmallVec<&'a Policy, 8>,
     /// True if any selected policy is an override, which can lift the blocks of other policies.
     pub(super) overrides: bool,
 }
@@ -63,7 +63,7 @@ pub(crate) struct FlowEvaluation<'a> {
     pub(crate) barred_channels: Vec<ChannelKey>,
     pub(crate) barred_placements: Vec<PlacementKey>,
     /// For each snapshot part, a bitset of the creatives that fail one of their own rules.
-    pub(crate) lost: SmallVec<[LazyBitset; 2]>,
+    pub(crate) lost: SmallVec<LazyBitset, 2>,
     /// The offers whose content must be checked again, because a rule or the request may remove a creative.
     pub(crate) recheck: Vec<u32>,
     /// Indexes into `wide_rules` of the rules to evaluate per offer for this customer, in every slot.
@@ -71,7 +71,7 @@ pub(crate) struct FlowEvaluation<'a> {
     /// Indexes into `wide_rules` of the rules to evaluate per offer only in their channels or placements.
     pub(crate) late_by_slot: Vec<usize>,
     /// The filters and guardrails that must be evaluated per offer.
-    pub(crate) late_tests: SmallVec<[&'a Screen; 4]>,
+    pub(crate) late_tests: SmallVec<&'a Screen, 4>,
     /// Indexes into `wide_rules` of the selected soft rules.
     pub(crate) soft: Vec<usize>,
     /// True if offers are ranked by priority alone.
@@ -274,7 +274,7 @@ pub(crate) fn gather_facts<'a>(
     read: &mut Vec<(SchemaKey, ReferenceRow)>,
 ) -> RequestFacts<'a> {
     let names = &ctx.snapshot.names;
-    let mut facts = SmallVec::<[&'a Value; 32]>::from_elem(&NULL, names.fact_count());
+    let mut facts: SmallVec<&'a Value, 32> = std::iter::repeat_n(&NULL, names.fact_count()).collect();
     let mut segments: Vec<u32> = ctx.request.segments.iter().filter_map(|name| names.find_segment(name)).collect();
     let mut show = |namespace: u16, name: &str, value: &'a Value| {
         if let Some(Slot(slot)) = names.find_fact(namespace, name) {

@@ -1,6 +1,6 @@
 //! The slots of a request: which flow decides, where each proposition would go, what may compete for it.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::decide::context::{DecisionContext, SlotScope};
 use crate::decide::request::{Request, SlotTarget};
@@ -107,11 +107,11 @@ pub(crate) fn routed_flow(shared: &Shared, first: Option<SlotTarget>, channel: O
 }
 
 /// Resolves the request's slots under `flow`.
-pub(crate) fn open(ctx: &DecisionContext<'_>, flow: &Flow, flow_active: bool) -> SmallVec<[OpenSlot; 2]> {
+pub(crate) fn open(ctx: &DecisionContext<'_>, flow: &Flow, flow_active: bool) -> SmallVec<OpenSlot, 2> {
     let request = ctx.request;
     if request.slots.is_empty() {
         let channel = request.channel.unwrap_or(ChannelKey::NONE);
-        return smallvec![OpenSlot {
+        return SmallVec::inline([OpenSlot {
             number: None,
             activity: None,
             slot_scope: SlotScope { channel, placement: PlacementKey::NONE },
@@ -120,7 +120,7 @@ pub(crate) fn open(ctx: &DecisionContext<'_>, flow: &Flow, flow_active: bool) ->
             atomic: false,
             candidate_set: CandidateSet::All,
             fallback: None,
-        }];
+        }]);
     }
     let slots = request.slots.iter().zip(0..);
     slots

@@ -26,7 +26,7 @@ pub(crate) struct Suppression {
     /// The offers suppressed in every slot, by an opt-out from their category or from all offers.
     everywhere: LazyBitset,
     /// Individually suppressed offers, as `(placement, offer index)`. A placement of `None` means all placements.
-    single: SmallVec<[(Option<PlacementKey>, u32); 16]>,
+    single: SmallVec<(Option<PlacementKey>, u32), 16>,
 }
 
 impl Suppression {

@@ -75,8 +75,8 @@ impl<'a> Operand<'a> {
 
 /// The stack machine that evaluates a program. The stack moves to the heap only for rare, deep programs.
 struct Machine<'a> {
-    stack: SmallVec<[Operand<'a>; 16]>,
-    kept: SmallVec<[Value; 2]>,
+    stack: SmallVec<Operand<'a>, 16>,
+    kept: SmallVec<Value, 2>,
     meter: Option<&'a Meter>,
 }
 
@@ -173,7 +173,7 @@ impl<'a> Machine<'a> {
 
     fn call(&mut self, function: Function, count: usize, now: Timestamp, calendar: &Calendar) {
         let base = self.stack.len() - count;
-        let arguments: SmallVec<[Cow<'_, Value>; 4]> =
+        let arguments: SmallVec<Cow<'_, Value>, 4> =
             self.stack[base..].iter().map(|operand| self.value(*operand)).collect();
         let result = self.paid_call(function, &arguments, now, calendar);
         drop(arguments);

@@ -54,7 +54,7 @@ pub struct Regression {
 /// The counts of the customers who share the same bin in every feature: the indexes of their weights, their
 /// impressions, and their positive outcomes.
 struct Row {
-    weights: SmallVec<[usize; 9]>,
+    weights: SmallVec<usize, 9>,
     shown: f64,
     positive: f64,
 }
@@ -168,7 +168,7 @@ fn newton(curvature: &mut [f64], slope: &[f64]) -> Vec<f64> {
         // The ridge is in every direction: less is a rounding error.
         let root = libm::sqrt(curvature[pivot * size + pivot].max(RIDGE));
         curvature[pivot * size + pivot] = root;
-        let tied: SmallVec<[usize; 64]> = (0..pivot).filter(|other| curvature[pivot * size + other] != 0.0).collect();
+        let tied: SmallVec<usize, 64> = (0..pivot).filter(|other| curvature[pivot * size + other] != 0.0).collect();
         tied.iter().for_each(|other| curvature[pivot * size + other] /= root);
         for one in &tied {
             for other in &tied {
@@ -271,7 +271,7 @@ impl OnlineRegressions {
 #[derive(Clone, Debug, Default)]
 pub struct FeatureEffects<'a> {
     table: Option<&'a Table>,
-    places: SmallVec<[usize; 8]>,
+    places: SmallVec<usize, 8>,
 }
 
 impl FeatureEffects<'_> {

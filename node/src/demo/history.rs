@@ -81,7 +81,7 @@ pub async fn replay(client: &Client, clock: &LateClock, on_day: impl Fn()) -> an
 
 /// Continues the visits at the pace of the past days, so that today stays comparable to them. Never returns.
 pub async fn keep_visiting(client: Client, first: usize) {
-    for number in first.. {
+    for number in first..=usize::MAX {
         sleep(Duration::from_millis(VISIT_PAUSE_MS as u64)).await;
         // The user may have changed the catalog.
         if let Err(error) = visitors::visit(&client, number).await {

@@ -1,5 +1,4 @@
 //! Judges the product's learners by the Open Bandit log, and by logs of known truth: docs/studies.md.
-#![expect(clippy::print_stdout, reason = "its tables are for whoever runs it")]
 
 use proffer_engine::learn::statistics::{Interval, Share, wilson};
 use proffer_studies::off_policy::{ClickRates, Estimate, Learner, Log, Matched, judge, power, replay};

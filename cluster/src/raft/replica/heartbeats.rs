@@ -30,21 +30,16 @@ impl Replica {
 
         loop {
             beats.tick().await;
-            let (is_leader, is_alone, is_only_voter) = {
+            let (is_leader, is_alone) = {
                 let server = server.borrow_and_update();
                 let is_leader = server.state == ServerState::Leader && server.vote.committed;
                 let effective = &server.membership_config;
                 let committed = &server.committed_membership_config;
-                (
-                    is_leader,
-                    is_leader && is_only_member(self.id, effective, committed),
-                    effective.voter_ids().eq([self.id]),
-                )
+                (is_leader, is_leader && is_only_member(self.id, effective, committed))
             };
 
             let last_contact = *self.last_contact.lock().expect("no holder panics");
-            // The only voter elects itself on a tick, even while a leader that has lost its vote sends heartbeats.
-            let needs_ticks = !is_leader && (is_only_voter || last_contact.is_none_or(|at| at.elapsed() >= patience));
+            let needs_ticks = !is_leader && last_contact.is_none_or(|at| at.elapsed() >= patience);
             // A node that cannot write does not stand for election.
             let needs_ticks = needs_ticks && !self.ports.log.is_full();
             if std::mem::replace(&mut ticks, needs_ticks) != needs_ticks {

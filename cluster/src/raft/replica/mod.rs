@@ -369,13 +369,10 @@ impl Replica {
         acknowledged: Option<Duration>,
         lease: Duration,
     ) -> Option<Option<Duration>> {
-        let voters = || members.membership().get_joint_config().iter().flatten();
-        if is(InjectedFault::ReadsWithoutLease) || voters().all(|voter| *voter == self.id) {
+        let mut voters = members.membership().get_joint_config().iter().flatten();
+        if is(InjectedFault::ReadsWithoutLease) || voters.all(|voter| *voter == self.id) {
             return Some(None);
         }
-        // Where the only voter is another, openraft lets it elect itself at once, whatever it has promised.
-        let first = voters().next()?;
-        voters().find(|voter| *voter != first)?;
         lease.checked_sub(acknowledged?).filter(|left| !left.is_zero()).map(Some)
     }
 
@@ -622,7 +619,7 @@ fn config(timing: Timing) -> Result<Config, openraft::ConfigError> {
         enable_elect: false,
         // Leadership is handed over by `hand_over` alone, which withdraws the lease first.
         removed_leader_step_down: StepDownPolicy::Never,
-        backoff: "10ms ..100ms".to_owned(),
+        backoff: Some("10ms ..100ms".to_owned()),
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),

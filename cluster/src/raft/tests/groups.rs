@@ -316,26 +316,26 @@ async fn one_becomes_three_and_the_first_one_can_go() {
     assert_eq!(group.agreed(15).await, marks);
 }
 
-/// Seed 295 of the simulator: openraft lets a group's only voter elect itself at once, also while it hears a leader.
+/// A group's only voter needs no other vote, but must still wait for the lease of the leader that it follows.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_votes_no_more_answers_no_reads_beside_the_only_voter() {
     for seed in 0..u64::from(proffer_fuzz::soak(4)) {
         let group = Group::of(3, seed).await;
         let leader = group.led_by(|_| true).await;
         let heir = leader.replica % 3 + 1;
-        // With odd seeds, the heir has heard heartbeats and stopped its ticks. The old leader goes on sending them.
-        tokio::time::sleep(Duration::from_millis(seed % 2 * 4 * Timing::Fast.heartbeat_ms())).await;
-        let until = tokio::time::Instant::now() + Timing::Fast.longest_election();
-        let looks = async {
-            while group.replica(heir).leads().borrow().is_none() {
-                let readers: Vec<u64> = (1..=3).filter(|id| group.replica(*id).holds_lease()).collect();
-                assert!(readers.len() <= 1, "{readers:?} answer reads");
-                assert!(tokio::time::Instant::now() < until, "the only voter does not elect itself");
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        // Whether the old leader hears of the end of its change is another matter.
-        let (_, ()) = tokio::join!(group.change(leader, Step::SetVoters([heir].into())), looks);
+        group.change(leader, Step::SetVoters([heir].into())).await.unwrap();
+
+        // With odd seeds, the heir has heard further heartbeats. The old leader must be able to hand over all that time.
+        tokio::time::sleep(seed as u32 % 2 * 2 * Timing::Fast.longest_election()).await;
+        assert_eq!(group.led_by(|_| true).await, leader);
+
+        group.wires.cut(leader.replica, heir);
+        let until = tokio::time::Instant::now() + 2 * Timing::Fast.longest_election();
+        while group.replica(heir).leads().borrow().is_none() {
+            assert!(tokio::time::Instant::now() < until, "the only voter does not elect itself");
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert!(!group.replica(leader.replica).holds_lease(), "two replicas answer reads");
     }
 }
 

@@ -178,7 +178,7 @@ fn worth(candidate: &Candidate, index: usize, slot: u16, largest: f64) -> i128 {
     let share = if largest > 0.0 { candidate.score / largest } else { 0.0 };
     let steps = libm::floor(share * SCORE_STEPS) as i128;
     let (OfferKey(offer), copy) = candidate.thing;
-    let named: SmallVec<[u8; 8]> =
+    let named: SmallVec<u8, 8> =
         offer.to_le_bytes().into_iter().chain(slot.to_le_bytes()).chain(copy.to_le_bytes()).collect();
     let early = i128::from(SLOTS_MAX.saturating_sub(u32::from(slot))) * (CHOSEN_MAX - index) as i128;
     let tie = early * HASHES + i128::from(xxh3_64(&named) >> 46);

@@ -22,7 +22,7 @@ impl Filling<'_, '_> {
     /// Returns `want` offers of `left` in random order, without those whose score pacing cancels. Each `round` has an
     /// order of its own, so that the slots of an answer are independent.
     #[cold]
-    pub(super) fn shuffled(&self, scorer: &Scorer, left: &[u64], want: usize, round: usize) -> SmallVec<[Ranked; 8]> {
+    pub(super) fn shuffled(&self, scorer: &Scorer, left: &[u64], want: usize, round: usize) -> SmallVec<Ranked, 8> {
         let seed = self.ctx.seed.wrapping_add(round as u64);
         let draw = |offer_index| Draws::of_offer(seed, Purpose::Shuffled, self.ctx.offer(offer_index)).uniform();
         let mut order: Vec<(f64, u32)> =

@@ -114,7 +114,7 @@ impl Filling<'_, '_> {
         steps: &[Step],
         are_best: bool,
         beliefs: &mut Beliefs,
-    ) -> SmallVec<[f64; 5]> {
+    ) -> SmallVec<f64, 5> {
         let models = &self.evaluation.facts.models;
         let kinds = || scorer.plan.ranking_models().filter_map(|model| models.active_kind(model));
         let mut chances = if steps.is_empty() || kinds().any(|kind| matches!(kind, ModelKind::Thompson { .. })) {
@@ -172,7 +172,7 @@ impl Filling<'_, '_> {
         selections: &mut Vec<LoggedSelection>,
     ) {
         let step = |pick: &Pick| pick.ranked.map(|(ranked, place)| Step { ranked, before: &self.chosen[..place] });
-        let steps: SmallVec<[Step; 5]> = filled.picks.iter().filter_map(step).collect();
+        let steps: SmallVec<Step, 5> = filled.picks.iter().filter_map(step).collect();
         let slot = self.slot_context(lane);
         let models = &self.evaluation.facts.models;
         let scorer = self.scorer(&slot);
@@ -216,7 +216,7 @@ impl Filling<'_, '_> {
     }
 
     /// Returns the probabilities of a slot's picks if only ties are random.
-    fn tied(&self, lane: &OpenSlot, scorer: &Scorer<'_, '_, '_>, left: &[u64], steps: &[Step]) -> SmallVec<[f64; 5]> {
+    fn tied(&self, lane: &OpenSlot, scorer: &Scorer<'_, '_, '_>, left: &[u64], steps: &[Step]) -> SmallVec<f64, 5> {
         let mut probabilities = SmallVec::new();
         for tie in steps.chunk_by(|one, next| one.ranked.ties_with(&next.ranked)) {
             // Ranking draws a tie breaker for each offer that ties with another.
@@ -234,7 +234,7 @@ impl Filling<'_, '_> {
                 } else {
                     // Only offers that the answer already has can be ruled out.
                     let whole = *whole.get_or_insert_with(|| scorer.tied_splits(left, ranked, None));
-                    let mut out: SmallVec<[u32; 8]> = before.iter().map(|chosen| chosen.offer_index).collect();
+                    let mut out: SmallVec<u32, 8> = before.iter().map(|chosen| chosen.offer_index).collect();
                     out.sort_unstable();
                     out.dedup();
                     let was_counted = |offer| bitset::has(left, offer) && scorer.is_tied(offer, ranked);
@@ -258,7 +258,7 @@ impl Filling<'_, '_> {
         left: &[u64],
         steps: &[Step],
         regimes: &mut [Regime],
-    ) -> Option<SmallVec<[f64; 5]>> {
+    ) -> Option<SmallVec<f64, 5>> {
         let picks: Vec<u32> = steps.iter().map(|step| step.ranked.offer_index).collect();
         let ranks = |offer: u32| {
             let own = picks.iter().position(|pick| *pick == offer).map_or(steps.len(), |place| place + 1);
@@ -495,7 +495,7 @@ impl Race {
 
     /// Solves the chain's linear equations over a short `step` by their Taylor series. States before `first` are empty.
     fn step(&mut self, first: usize, (any, pick): (&[f64], &[f64]), step: f64) {
-        let mut term: SmallVec<[f64; 8]> = SmallVec::from_slice(&self.waiting);
+        let mut term: SmallVec<f64, 8> = SmallVec::from(&self.waiting[..]);
         for order in 1..=any.len() + 16 {
             let factor = step / order as f64;
             let mut is_done = true;

@@ -29,7 +29,7 @@ pub(crate) struct Pick {
 /// The offers picked for one slot so far, or the reason why the slot is empty.
 #[derive(Default)]
 pub(crate) struct Filled {
-    pub(crate) picks: SmallVec<[Pick; 5]>,
+    pub(crate) picks: SmallVec<Pick, 5>,
     pub(crate) empty: Option<EmptyReason>,
     /// A bitset of the offers that competed for the slot, if the decision notes its selections.
     pub(crate) competitors: Option<Vec<u64>>,
@@ -54,7 +54,7 @@ pub(crate) struct Filling<'a, 'b> {
     /// A bitset of the offers in the customer's history.
     seen: Vec<u64>,
     arrivals: KnownArrivals,
-    pub(super) chosen: SmallVec<[Chosen; 8]>,
+    pub(super) chosen: SmallVec<Chosen, 8>,
     /// The number of propositions so far, including fallback offers.
     pub(super) filled: usize,
     pub(super) max_propositions: usize,

@@ -45,7 +45,7 @@ pub(crate) struct Pools<'a, 'b> {
     /// Bitsets of the offers checked against per-offer rules, and of the failures. Empty until the first check.
     evaluated: Vec<u64>,
     failed: Vec<u64>,
-    pools: SmallVec<[Pool; 2]>,
+    pools: SmallVec<Pool, 2>,
 }
 
 impl<'a, 'b> Pools<'a, 'b> {
@@ -86,7 +86,7 @@ impl<'a, 'b> Pools<'a, 'b> {
 
     /// Finds the surviving offers for the scope of each active slot. Mandatory offers are left out.
     pub(crate) fn fill(&mut self, lanes: &[OpenSlot], mandatory: &[u32], scratch: &mut Scratch) {
-        let mut pools = SmallVec::<[Pool; 2]>::new();
+        let mut pools = SmallVec::<Pool, 2>::new();
         for lane in lanes.iter().filter(|lane| lane.active) {
             let admitted = |into: &mut Vec<u64>| lane.candidate_set.copy_admitted(self.ctx, &self.available, into);
             match pools.iter_mut().find(|pool| pool.slot_scope == lane.slot_scope) {
@@ -133,7 +133,7 @@ impl<'a, 'b> Pools<'a, 'b> {
             left.fill(0);
         }
         bitset::and_not(left, &evaluation.fail);
-        let mut lost_to_request = SmallVec::<[u32; 8]>::new();
+        let mut lost_to_request = SmallVec::<u32, 8>::new();
         for offer_index in evaluation.recheck.iter().filter(|offer_index| bitset::has(left, **offer_index)) {
             match slot.show(*offer_index) {
                 Show::Creative(_) | Show::Nothing => {}

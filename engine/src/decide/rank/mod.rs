@@ -22,7 +22,7 @@ pub(crate) use scorer::{Ranked, Scorer};
 impl Scorer<'_, '_, '_> {
     /// Returns the best `want` offers in `left`, best first. `usize::MAX` returns all.
     #[inline]
-    pub(crate) fn best(&self, left: &[u64], want: usize, scratch: &mut Scratch) -> SmallVec<[Ranked; 8]> {
+    pub(crate) fn best(&self, left: &[u64], want: usize, scratch: &mut Scratch) -> SmallVec<Ranked, 8> {
         if self.paced.lists.is_empty() || want == 0 {
             self.best_unpaced(left, want)
         } else {

@@ -41,7 +41,7 @@ impl Scorer<'_, '_, '_> {
 
     /// Returns the best `want` offers in `left` after pacing. Omits offers whose score pacing cancels entirely.
     #[inline(never)]
-    pub(crate) fn best_with_paced(&self, left: &[u64], want: usize, scratch: &mut Scratch) -> SmallVec<[Ranked; 8]> {
+    pub(crate) fn best_with_paced(&self, left: &[u64], want: usize, scratch: &mut Scratch) -> SmallVec<Ranked, 8> {
         let mut unpaced = scratch.blank();
         unpaced.extend_from_slice(left);
         for (part, list) in self.short_lists() {
@@ -66,7 +66,7 @@ impl Scorer<'_, '_, '_> {
     }
 
     /// Merges a short list's offers into the `want` best. `left` is the bitset of the survivors in `part`.
-    fn add_best(&self, part: &Part, list: &ShortList, left: &[u64], best: &mut SmallVec<[Ranked; 8]>, want: usize) {
+    fn add_best(&self, part: &Part, list: &ShortList, left: &[u64], best: &mut SmallVec<Ranked, 8>, want: usize) {
         // A score below this cannot enter.
         let floor = |best: &[Ranked]| best.get(want - 1).map_or(0.0, |last| score::score(last.log_score - BOUND_SLACK));
         let block = &*part.block;

@@ -10,7 +10,7 @@ use crate::snapshot::offers::block::Standing;
 impl Scorer<'_, '_, '_> {
     /// Returns the best `want` offers in `left`, which must hold no paced offer.
     // Its helpers are always inlined. Pacing calls them too, and the compiler would then keep them apart: 7 % more instructions where P is learned.
-    pub(super) fn best_unpaced(&self, left: &[u64], want: usize) -> SmallVec<[Ranked; 8]> {
+    pub(super) fn best_unpaced(&self, left: &[u64], want: usize) -> SmallVec<Ranked, 8> {
         let ctx = self.slot.ctx;
         let mut best = SmallVec::new();
         if want == 0 {

@@ -254,10 +254,10 @@ impl Scorer<'_, '_, '_> {
         offer_index: u32,
         position: u32,
         creative: Option<CreativeKey>,
-    ) -> SmallVec<[&'s Rule; 8]> {
+    ) -> SmallVec<&'s Rule, 8> {
         let ctx = self.slot.ctx;
         let evaluation = self.slot.evaluation;
-        let mut rules = SmallVec::<[&Rule; 8]>::new();
+        let mut rules = SmallVec::<&Rule, 8>::new();
         let Some(selection) = evaluation.flow.rules else { return rules };
 
         if block.rule_columns[selection].soft.has(position) {

@@ -139,7 +139,7 @@ impl Scorer<'_, '_, '_> {
 
     /// Inserts an offer into the sorted list `best` if it ranks among the top `want`.
     #[inline(always)]
-    pub(super) fn insert(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, ranked: Ranked) {
+    pub(super) fn insert(&self, best: &mut SmallVec<Ranked, 8>, want: usize, ranked: Ranked) {
         let full = best.len() == want;
         if full && ranked.compare(&best[want - 1]).is_gt() {
             return;
@@ -157,7 +157,7 @@ impl Scorer<'_, '_, '_> {
     /// Inserts `ranked`, which ties with `best[first]`, into `best`, the list of at most `want` best offers. Does
     /// nothing if the offer ranks too low or is already listed.
     #[inline(never)]
-    fn insert_tied(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, first: usize, mut ranked: Ranked) {
+    fn insert_tied(&self, best: &mut SmallVec<Ranked, 8>, want: usize, first: usize, mut ranked: Ranked) {
         // The turns of a tie are known once it has two members.
         self.turn(&mut best[first], f64::INFINITY);
         let last = best.get(want - 1).filter(|last| last.ties_with(&ranked));
@@ -172,7 +172,7 @@ impl Scorer<'_, '_, '_> {
 
     /// Scores the tied offer at `position`, and inserts it into `best` if it ranks high enough. `time` is the arrival
     /// time at which the search found the offer, or NaN if the offer was not found by that search.
-    fn consider(&self, tie: &Tie, best: &mut SmallVec<[Ranked; 8]>, position: u32, time: f64) {
+    fn consider(&self, tie: &Tie, best: &mut SmallVec<Ranked, 8>, position: u32, time: f64) {
         let offer_index = tie.part.first() + position;
         // A repeated arrival either finds its offer among the best, or loses as the first did. Searching a long list would cost more than it saves.
         let is_short = best.len() <= FEW;
@@ -186,7 +186,7 @@ impl Scorer<'_, '_, '_> {
 
     /// Ranks the skipped offers that may tie with the last entry of `best`, which must be full.
     #[inline(never)]
-    pub(crate) fn settle_passed(&self, tie: &Tie, passed: &PassedTies, best: &mut SmallVec<[Ranked; 8]>) {
+    pub(crate) fn settle_passed(&self, tie: &Tie, passed: &PassedTies, best: &mut SmallVec<Ranked, 8>) {
         match passed.positions.get(..passed.count) {
             Some(few) => few.iter().for_each(|position| self.consider(tie, best, *position, f64::NAN)),
             None => self.settle_tie(tie, best),
@@ -197,9 +197,9 @@ impl Scorer<'_, '_, '_> {
     ///
     /// Searches offers by arrival time until no later offer can win. A small tie is scored offer by offer instead.
     #[inline(never)]
-    pub(crate) fn settle_tie(&self, tie: &Tie, best: &mut SmallVec<[Ranked; 8]>) {
+    pub(crate) fn settle_tie(&self, tie: &Tie, best: &mut SmallVec<Ranked, 8>) {
         let mut members = tie.members();
-        let mut found = SmallVec::<[u32; 2 * FEW]>::new();
+        let mut found = SmallVec::<u32, { 2 * FEW }>::new();
         let mut has_members = |count: usize| {
             while found.len() < count {
                 let Some(position) = members.next() else { return false };
@@ -216,7 +216,7 @@ impl Scorer<'_, '_, '_> {
     fn search_by_time(
         &self,
         tie: &Tie,
-        best: &mut SmallVec<[Ranked; 8]>,
+        best: &mut SmallVec<Ranked, 8>,
         mut has_members: impl FnMut(usize) -> bool,
     ) -> bool {
         let part = tie.part;

@@ -50,7 +50,7 @@ pub(crate) struct Draft<'a, L> {
 pub(crate) struct Writes {
     /// Log time of the command.
     pub(crate) now: Timestamp,
-    pub(crate) profiles: SmallVec<[(ProfileId, Profile); 1]>,
+    pub(crate) profiles: SmallVec<(ProfileId, Profile), 1>,
     /// For a tick, the time by which the suppressions that it tidies were due.
     pub(crate) lapsed_through: Option<Timestamp>,
     pub(crate) accounts: BTreeMap<AccountId, EscrowAccount>,
@@ -61,13 +61,13 @@ pub(crate) struct Writes {
     pub(crate) urgent: Vec<AccountId>,
     /// The plans that the command took from stored facts. The leader runs it again if the catalog has other ones.
     pub(crate) assumed_plans: Vec<Plan>,
-    pub(crate) keys: SmallVec<[(TenantId, KeyKind, KeyEntry); 1]>,
+    pub(crate) keys: SmallVec<(TenantId, KeyKind, KeyEntry), 1>,
     pub(crate) texts: Option<Box<(TenantId, FreshTexts)>>,
     pub(crate) tallies: Vec<(TenantId, TallyUpdate)>,
     pub(crate) fence: Option<Revision>,
     pub(crate) level: Option<Level>,
     /// The records for the decision log.
-    pub(crate) records: SmallVec<[LogRecord; 1]>,
+    pub(crate) records: SmallVec<LogRecord, 1>,
     /// The quota `reportBytes` of the records' tenant.
     pub(crate) report_bytes: Option<u64>,
     pub(crate) log_update: Option<Box<LogUpdate>>,

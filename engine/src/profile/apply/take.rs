@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, OfferKey};
@@ -253,7 +253,7 @@ impl<L: StateReader> Draft<'_, L> {
         let mut missing = Missing::default();
         let now = self.now();
         // For each proposition: the units that the decision uses, and those that its implied impression uses.
-        let mut charges: SmallVec<[[Charge; 2]; 4]> = smallvec![Default::default(); take.propositions.len()];
+        let mut charges: SmallVec<[Charge; 2], 4> = take.propositions.iter().map(|_| Default::default()).collect();
         put_on_page(profile, take, now, &mut missing);
         for rank in past_policies(profile, take, now) {
             if let Some(proposition) = take.propositions.get(usize::from(rank).wrapping_sub(1)) {

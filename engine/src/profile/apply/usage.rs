@@ -145,7 +145,7 @@ impl ShardOp {
                 Some((&respond.tenant, or_opt_out(Priority::Traffic, respond.opt_out.is_some())))
             }
             ShardOp::Event(event) => Some((&event.tenant, Priority::Traffic)),
-            ShardOp::Hold(hold) => Some((&hold.tenant, Priority::Traffic)).filter(|_| hold.promise.is_some()),
+            ShardOp::Hold(hold) => hold.promise.is_some().then_some((&hold.tenant, Priority::Traffic)),
             ShardOp::DeleteProfile { .. }
             | ShardOp::TrimHistory { .. }
             | ShardOp::KeepUpEvidence { .. }

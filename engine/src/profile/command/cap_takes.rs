@@ -12,7 +12,7 @@ use super::CapTake;
 
 /// A list that holds its first unit without an allocation, because most offers have at most one cap. It is encoded as a `Vec`.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct CapTakes(SmallVec<[CapTake; 1]>);
+pub struct CapTakes(SmallVec<CapTake, 1>);
 
 impl CapTakes {
     pub(crate) fn push(&mut self, unit: CapTake) {
@@ -40,7 +40,7 @@ impl From<Vec<CapTake>> for CapTakes {
 
 impl IntoIterator for CapTakes {
     type Item = CapTake;
-    type IntoIter = smallvec::IntoIter<[CapTake; 1]>;
+    type IntoIter = smallvec::IntoIter<CapTake, 1>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_iter()

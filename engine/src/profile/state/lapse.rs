@@ -318,7 +318,7 @@ impl InteractionHistory {
 const TOTALS_PER_IMPRESSION: usize = 6;
 
 /// Returns the totals of old impressions that count `seen`.
-fn totals_of(seen: &Exposure) -> SmallVec<[Counted; TOTALS_PER_IMPRESSION]> {
+fn totals_of(seen: &Exposure) -> SmallVec<Counted, TOTALS_PER_IMPRESSION> {
     let always = [
         Counted::All,
         Counted::Offer(seen.offer),

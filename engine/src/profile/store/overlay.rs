@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use smallvec::smallvec;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
@@ -265,8 +264,7 @@ impl Overlay {
         };
         if let Some(place) = self.profiles.get(id) {
             let profile = written(&self.pending, self.last, place).cloned().unwrap_or_default();
-            copy.pending
-                .push_back(Box::new(Writes { profiles: smallvec![(id.clone(), profile)], ..Writes::default() }));
+            copy.pending.push_back(Box::new(Writes { profiles: [(id.clone(), profile)].into(), ..Writes::default() }));
             copy.profiles.insert(id.clone(), Touched { by: self.last, value: 0 });
         }
         copy

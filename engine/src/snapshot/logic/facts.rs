@@ -38,7 +38,7 @@ pub(crate) struct Hidden {
 #[derive(Debug)]
 pub struct RequestFacts<'a> {
     /// The values of the facts, indexed by slot.
-    pub(crate) facts: SmallVec<[&'a Value; 32]>,
+    pub(crate) facts: SmallVec<&'a Value, 32>,
     /// Numbers of the segments the customer is in, ascending.
     pub(crate) segments: Vec<u32>,
     /// The hidden parts of the profile; `None` unless the id is claimed.

@@ -1,7 +1,5 @@
 //! Tries an authored rule on the largest input that a request may bring.
 
-use smallvec::SmallVec;
-
 use super::evaluate::NEVER_SHOWN;
 use super::facts::{OfferFacts, RequestFacts};
 use super::predicate::Predicate;
@@ -22,7 +20,7 @@ impl Snapshot {
         let nobody = CustomerId::new("");
         [Value::text("x".repeat(REQUEST_TEXT_BYTES_MAX)), Value::list(words)].iter().any(|fact| {
             let facts = RequestFacts {
-                facts: SmallVec::from_elem(fact, self.names.fact_count()),
+                facts: std::iter::repeat_n(fact, self.names.fact_count()).collect(),
                 meter: Meter::new(self.shared.decision_steps),
                 models: Models::new(self, self.shared.decision_steps, 0, (&self.tenant, &nobody)),
                 ..RequestFacts::of_nothing(&self.shared.calendar)

@@ -15,7 +15,7 @@ pub(super) mod tails;
 mod training;
 mod trees;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::shared::ComputedField;
 use super::slots::Names;
@@ -119,10 +119,10 @@ pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names, computed: &[Co
 }
 
 /// Returns the models that may score for `model`: its champion and challenger, or else the model itself.
-fn members(models: &[Model], model: ModelKey) -> SmallVec<[&Model; 2]> {
+fn members(models: &[Model], model: ModelKey) -> SmallVec<&Model, 2> {
     let Ok(place) = models.binary_search_by_key(&model, |model| model.key) else { return SmallVec::new() };
     match &models[place].kind {
-        ModelKind::Versus { champion, challenger, .. } => smallvec![&models[*champion], &models[*challenger]],
-        _ => smallvec![&models[place]],
+        ModelKind::Versus { champion, challenger, .. } => [&models[*champion], &models[*challenger]].into(),
+        _ => [&models[place]].into(),
     }
 }

@@ -506,11 +506,7 @@ mod tests {
         let mut spare = vec![0; bitset::words_for(len)];
         for value in [-1, 0, 63, 64, 777, 4_998, 4_999, 6_000] {
             let fact = Value::Number(f64::from(value));
-            let facts = RequestFacts {
-                facts: smallvec::smallvec![&fact],
-                segments: Vec::new(),
-                ..RequestFacts::of_nothing(&UTC)
-            };
+            let facts = RequestFacts { facts: [&fact].into(), segments: Vec::new(), ..RequestFacts::of_nothing(&UTC) };
             let mut failing = vec![0; bitset::words_for(len)];
             index.fail_into(&facts, &mut failing, &mut spare);
             let passing = (0..len as u32).filter(|position| !bitset::has(&failing, *position)).count() as i32;

@@ -1,5 +1,4 @@
 //! Runs simulated clusters: one seed with its story, or many with what they covered, or one planted fault after the other.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "what it finds is for whoever runs it")]
 
 mod batch;
 mod chance;

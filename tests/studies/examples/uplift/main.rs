@@ -2,8 +2,6 @@
 //!
 //! `cargo run --release -p proffer-studies --example uplift [customers] [seeds]`
 
-#![expect(clippy::print_stdout, reason = "it is what this is for")]
-
 // As the test of it does.
 #[path = "study.rs"]
 mod study;

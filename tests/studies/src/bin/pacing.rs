@@ -1,5 +1,4 @@
 //! Prints the tables of the pacing study (docs/studies.md). Arguments choose among `men`, `day`, `shops`, `certificate` and `picture`.
-#![expect(clippy::print_stdout, reason = "its tables are for whoever runs it")]
 
 use proffer_engine::model::offer::Pacing;
 use proffer_engine::time::{DAY_MS, HOUR_MS, Timestamp};

@@ -199,7 +199,7 @@ impl Columns {
 fn delimiter_of(text: &str) -> Option<u8> {
     let first = text.lines().map(str::trim).find(|line| !line.is_empty())?;
     let is_code = |name: &str| name.trim().trim_matches('"').eq_ignore_ascii_case("code");
-    let delimiter = [b',', b';', b'\t'].into_iter().find(|delimiter| first.contains(char::from(*delimiter)))?;
+    let delimiter = b",;\t".iter().copied().find(|delimiter| first.contains(char::from(*delimiter)))?;
     first.split(char::from(delimiter)).any(is_code).then_some(delimiter)
 }
 
