@@ -17,7 +17,7 @@ runs:
     - uses: actions/setup-python@v6
       with: {python-version: "3.11"}
     - uses: actions/setup-node@v5
-      with: {node-version: 20, cache: npm, cache-dependency-path: "**/package-lock.json"}
+      with: {node-version: 26, cache: npm, cache-dependency-path: "**/package-lock.json"}
     - uses: mamba-org/setup-micromamba@v2
       with: {init-shell: none}
     - name: Let the tests create network namespaces

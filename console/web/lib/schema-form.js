@@ -381,7 +381,7 @@ function anyField(cursor, title, help, isList) {
       redraw();
     });
     const controls = { string: textInput, number: numberInput, boolean: yesOrNo, strings: tokens, json: jsonInput };
-    const control = type === "numbers" ? tokens(cursor, { isNumeric: true }) : controls[/** @type {keyof controls} */ (type)](cursor);
+    const control = type === "numbers" ? tokens(cursor, { isNumeric: true }) : controls[/** @type {keyof typeof controls} */ (type)](cursor);
     return [field(`Type of ${title.toLowerCase()}`, types), labeled(cursor, title, control, help)];
   });
 }

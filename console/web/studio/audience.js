@@ -284,7 +284,7 @@ function ruleEditor(view, data, part, remove) {
       ),
   };
   const name = isNamed && h("div", { class: "remarks" }, labeled(cursor.at("name"), "Rule name", textInput(cursor.at("name"), { required: true })));
-  return holding(cursor, h("div", { class: "rule" }, editors[/** @type {keyof editors} */ (part.value.ruleType)](), name));
+  return holding(cursor, h("div", { class: "rule" }, editors[/** @type {keyof typeof editors} */ (part.value.ruleType)](), name));
 }
 
 /** Returns true if a rule has all the values that a count needs. @type {(rule: Json) => boolean} */
