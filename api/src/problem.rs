@@ -479,7 +479,7 @@ impl From<Error> for Problem {
         match error {
             Error::Refused(refusal) => refusal.into(),
             Error::UnknownTenant(_) => Problem::Forbidden(message),
-            Error::NotFound(_) => Problem::NotFound(message),
+            Error::NotFound(_) | Error::Forgotten(_) => Problem::NotFound(message),
             Error::Invalid(message) => Problem::invalid("", message),
             Error::Order(OrderError::OtherCurrency(_)) => Problem::invalid("/currency", message),
             Error::Order(_) => Problem::invalid("/orderId", message),
@@ -494,6 +494,7 @@ impl From<Error> for Problem {
             | Error::NotLed { .. }
             | Error::WrongShard { .. }
             | Error::Forwarded { .. }
+            | Error::NeedsKeptOutcomes
             | Error::Expired
             | Error::Unknown => Problem::Unavailable { message, retry_after_ms: retry, outcome },
             Error::Partial { applied, asked, cause, .. } => Problem::Partial {

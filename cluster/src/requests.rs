@@ -398,6 +398,8 @@ pub struct RespondRequest {
     pub proposition: Option<(DecisionId, u16)>,
     /// Time of the proposition's decision. Set if and only if `proposition` is set.
     pub decided_at: Option<Timestamp>,
+    /// The expiry of the token that has named the proposition. The outcome window may have been shortened since its decision.
+    pub expires_at: Option<Timestamp>,
     /// The id that the proposition's decision was made for. That is `customer`, or an id that was merged into its profile.
     pub decided_for: Option<CustomerId>,
     /// The offer that was shown.

@@ -57,8 +57,8 @@ struct Report {
 struct Delivery {
     /// False if a further retry may help.
     is_settled: bool,
-    /// The reports that a full profile or quota has refused.
-    without_room: Vec<Report>,
+    /// The reports that a full profile or quota has refused, or whose decisions their profiles no longer have.
+    refused: Vec<Report>,
 }
 
 impl Visit {
@@ -113,9 +113,9 @@ impl Visit {
         }
     }
 
-    /// Logs the outcomes that had no room, because a pixel cannot show an error. Returns true if no retry would help.
+    /// Logs the outcomes that were refused, because a pixel cannot show an error. Returns true if no retry would help.
     fn finish(&self, delivery: Delivery) -> bool {
-        for report in delivery.without_room {
+        for report in delivery.refused {
             let ignored = Ignored { uncounted: Some(Uncounted::Ignored), limit: None, ..report.described };
             self.log_ignored(ignored, (&report.request.customer.0, report.key.key));
         }
@@ -146,6 +146,7 @@ impl Visit {
                 customer: decision.customer.clone(),
                 proposition: Some((decision.id, *rank)),
                 decided_at: Some(decision.at),
+                expires_at: Some(decision.expires_at),
                 decided_for: Some(decision.customer.clone()),
                 offer: shown.offer,
                 creative: shown.creative,
@@ -226,7 +227,7 @@ impl Visit {
 /// Sends each report to its shard, and retries until `until`. Signals `delayed` if a shard is unavailable for one.
 async fn deliver(app: &App, reports: Vec<Report>, until: Instant, delayed: &Notify) -> Delivery {
     let mut is_settled = true;
-    let mut without_room = Vec::new();
+    let mut refused = Vec::new();
     let mut queue: VecDeque<_> = reports.into_iter().map(|report| (report, None)).collect();
     while let Some((report, retry_at)) = queue.pop_front() {
         if let Some(retry_at) = retry_at {
@@ -245,6 +246,10 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant, delayed: &Noti
             Ok(()) => app.site_meters.recorded.add(1),
             // The customer was erased since the decision, or the outcome type was deleted.
             Err(Error::NotFound(_)) => app.site_meters.ignored.add(1),
+            Err(Error::Forgotten(_)) => {
+                app.site_meters.ignored.add(1);
+                refused.push(report);
+            }
             Err(error) => {
                 is_settled &= !error.retryable();
                 app.site_meters.lost.add(1);
@@ -254,12 +259,12 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant, delayed: &Noti
                     tracing::warn!(%tenant, %error, "outcomes from a site could not be stored and are lost");
                 }
                 if !error.retryable() && matches!(error, Error::ProfileFull | Error::QuotaExceeded(_)) {
-                    without_room.push(report);
+                    refused.push(report);
                 }
             }
         }
     }
-    Delivery { is_settled, without_room }
+    Delivery { is_settled, refused }
 }
 
 async fn send(

@@ -2512,6 +2512,8 @@ class Quotas(TypedDict):
     visitorErasures: int
     visitorIdleSeconds: int
     visitorOptOuts: int
+    visitorOrderBytes: int
+    visitorOutcomes: int
     visitors: int
 
 
@@ -2543,6 +2545,8 @@ class QuotasUpdate(TypedDict):
     visitorErasures: NotRequired[int | None]
     visitorIdleSeconds: NotRequired[int | None]
     visitorOptOuts: NotRequired[int | None]
+    visitorOrderBytes: NotRequired[int | None]
+    visitorOutcomes: NotRequired[int | None]
     visitors: NotRequired[int | None]
 
 

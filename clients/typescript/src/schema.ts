@@ -6490,6 +6490,8 @@ export interface components {
             visitorErasures: number;
             visitorIdleSeconds: number;
             visitorOptOuts: number;
+            visitorOrderBytes: number;
+            visitorOutcomes: number;
             visitors: number;
         };
         QuotasUpdate: {
@@ -6520,6 +6522,8 @@ export interface components {
             visitorErasures?: number | null;
             visitorIdleSeconds?: number | null;
             visitorOptOuts?: number | null;
+            visitorOrderBytes?: number | null;
+            visitorOutcomes?: number | null;
             visitors?: number | null;
         };
         Rank: {

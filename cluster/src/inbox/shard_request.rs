@@ -12,8 +12,10 @@ use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, MetricKey, OfferKey, OptOut, Revision, SchemaKey, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
+use proffer_engine::profile::apply::kept::{Forgotten, KeptOutcomes};
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::apply::redemptions::{CodeOwner, OwnerSearch};
+use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::command::Forward;
 use proffer_engine::profile::command::handover::ParcelPart;
 use proffer_engine::profile::command::measuring::EventRequest;
@@ -121,6 +123,7 @@ impl ShardRequest {
                 | Lookup::Arrival { customer, .. }
                 | Lookup::Parents { customer, .. }
                 | Lookup::MovedOrders { customer, .. }
+                | Lookup::Kept { customer, .. }
                 | Lookup::Erasure { customer, .. },
             ) => holds(tenant, customer),
             ShardRequest::Lookup(_, Lookup::Customer(digest)) => share.slots.contains(Slot::of(*digest)),
@@ -227,7 +230,12 @@ pub(crate) struct RecordRequest {
     pub(crate) call: Call,
     /// The hash of the customer's id, for lookup in the shard's list of erased customers.
     pub(crate) erasure_digest: u64,
+    /// The answer to [`Lookup::Kept`], once the shard has asked for it.
+    pub(crate) kept: Option<KeptAnswer>,
 }
+
+/// What the dropped profiles of an id have done with a proposition: `None` for nothing, or the reason why that is unknown.
+pub(crate) type KeptAnswer = Result<Option<KeptOutcomes>, Forgotten>;
 
 /// An outcome or event of a customer.
 #[derive(Clone, Debug, Encode, Decode)]
@@ -296,6 +304,8 @@ pub(crate) enum Lookup {
     MovedOrders { customer: CustomerId, into: CustomerId },
     /// Finds the id that has this keyed hash, unless it is erased.
     Customer(u64),
+    /// Finds what the dropped profiles of an id have done with a proposition, whose decision was made at time `at`.
+    Kept { customer: CustomerId, proposition: (DecisionId, u16), at: Timestamp },
 }
 
 /// The part of a shard that a scan reads.
@@ -426,6 +436,8 @@ pub(crate) enum ShardAnswer {
     CodeOwners(Vec<CodeOwner>),
     /// The orders that an id remembers from its links.
     MovedOrders(Vec<MovedOrder>),
+    /// The answer to [`Lookup::Kept`].
+    Kept(KeptAnswer),
 }
 
 /// The facts that a reader of the decision log needs from a shard's leader.

@@ -8,6 +8,7 @@ use proffer_engine::decide::analysis::audience::Audience;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, OptOut, TenantId};
 use proffer_engine::profile::apply::Refusal;
+use proffer_engine::profile::apply::kept::{Forgotten, KeptOutcomes};
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::apply::visitors::visitor_key_of;
 use proffer_engine::profile::command::{Counted, Position, TakeAccount};
@@ -190,6 +191,14 @@ pub(super) fn look_up(
                 state.profile(&id(customer)).filter(|profile| profile.check_active(state.log_time()) == linked);
             let orders = profile.as_deref().and_then(Profile::merges).map(|merges| merges.moved_orders().to_vec());
             ShardAnswer::MovedOrders(orders.unwrap_or_default())
+        }
+        Lookup::Kept { customer, proposition, at } => {
+            let id = id(customer);
+            let now = state.log_time();
+            ShardAnswer::Kept(match Forgotten::find(state, &id, *at, now) {
+                Some(reason) => Err(reason),
+                None => Ok(KeptOutcomes::find(state, &id, *proposition, now)),
+            })
         }
         Lookup::Customer(digest) => {
             ShardAnswer::Customers(Vec::from_iter(state.customer_by_digest(tenant, *digest)), None)

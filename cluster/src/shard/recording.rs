@@ -5,7 +5,8 @@ use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::limits::PROFILE_TRANSFER_BYTES;
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
-use proffer_engine::profile::apply::retries::{is_new_outcome, may_be_forgotten};
+use proffer_engine::profile::apply::kept::Forgotten;
+use proffer_engine::profile::apply::retries::is_new_outcome;
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, Plan, plan_respond};
@@ -14,6 +15,7 @@ use proffer_engine::profile::command::{Leader, ShardCommand, ShardOp};
 use proffer_engine::profile::ledger::facts::OrderReport;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::state::left_behind::DecisionOwner;
+use proffer_engine::profile::state::merges::Merges;
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
@@ -21,12 +23,13 @@ use proffer_engine::profile::tallies::evidence_rules::Provenance;
 use proffer_engine::time::Timestamp;
 
 use crate::catalog::view::TenantView;
-use crate::inbox::shard_request::{CustomerEvent, RecordRequest};
+use crate::inbox::shard_request::{CustomerEvent, KeptAnswer, RecordRequest};
 use crate::requests::{CallKey, RespondRequest};
 use crate::shard::leader::{ShardLeader, Step};
 use crate::shard::plan::guarded;
 use crate::shard::retry::{idempotency, stored_key};
 use crate::types::error::Error;
+use crate::types::limits::CLOCK_WARNING_MS;
 
 /// Returns true if the customer, whose id has the keyed hash `digest`, was erased after `at`. `reader` may be ahead of `state`.
 pub(super) fn was_erased_after(
@@ -50,10 +53,30 @@ pub(super) fn fits_in_log(command: &ShardCommand) -> bool {
     bytes.len() <= PROFILE_TRANSFER_BYTES && codec::decode::<ShardCommand>("a command", &bytes).is_ok()
 }
 
+/// Checks a decision that `profile` does not have, and that was made at time `at` for an id that was merged into it.
+///
+/// # Errors
+/// [`Error::NeedsKeptOutcomes`] until the id's slot has been asked, and [`Error::Forgotten`].
+fn check_source(profile: &Profile, (id, at): (&CustomerId, Timestamp), kept: Option<&KeptAnswer>) -> Result<(), Error> {
+    let arrivals = || profile.merges().into_iter().flat_map(Merges::joined).filter(|arrival| arrival.from == *id);
+    if arrivals().any(|arrival| at < arrival.user_since) {
+        return Err(Error::Forgotten(Forgotten::LinkEnded));
+    }
+
+    // A decision from after the last merge has always been this profile's. It has the time of another shard's clock.
+    let last_merge = arrivals().map(|arrival| arrival.at).max();
+    let follows_merge = last_merge.is_some_and(|merged| merged.plus_ms(CLOCK_WARNING_MS as i64) <= at);
+    match kept {
+        None if !follows_merge => Err(Error::NeedsKeptOutcomes),
+        Some(Err(reason)) => Err(Error::Forgotten(*reason)),
+        None | Some(Ok(_)) => Ok(()),
+    }
+}
+
 impl ShardLeader {
     pub(super) fn record(
         &mut self,
-        RecordRequest { event, call, erasure_digest }: &RecordRequest,
+        RecordRequest { event, call, erasure_digest, kept }: &RecordRequest,
         leader: Leader,
     ) -> Result<Step, Error> {
         let in_force = self.context.views.load();
@@ -67,7 +90,9 @@ impl ShardLeader {
         let key = stored_key(key, leader, self.state.share());
 
         match event {
-            CustomerEvent::Outcome(request) => self.check_decision(&id, *erasure_digest, request, (key, call.trust))?,
+            CustomerEvent::Outcome(request) => {
+                self.check_decision(&id, *erasure_digest, (request, kept.as_ref()), (key, call.trust))?
+            }
             CustomerEvent::Event(EventRequest { at: Some(at), .. })
                 if self.was_erased_after(&id, *erasure_digest, *at, call.trust) =>
             {
@@ -79,9 +104,12 @@ impl ShardLeader {
         }
 
         self.trim(id, view, leader);
-        let op = guarded(|| self.plan_event(event, key, call.provenance(), view));
+        let mut op = guarded(|| self.plan_event(event, key, call.provenance(), view));
         if matches!(op, Err(Error::Poisonous)) {
             self.panicked("recording an outcome or event");
+        }
+        if let (Ok(ShardOp::Respond(respond)), Some(Ok(Some(kept)))) = (&mut op, kept) {
+            respond.kept = Some(Box::new(kept.clone()));
         }
 
         Ok(Step::Record(op?, in_force.revision))
@@ -143,12 +171,12 @@ impl ShardLeader {
     ///
     /// # Errors
     /// The customer was erased since, the decision has stayed with a person whom the named id no longer leads to, or a
-    /// dropped visitor may have had it.
+    /// dropped visitor may have had outcomes of it that this shard cannot know.
     fn check_decision(
         &self,
         id: &ProfileId,
         digest: u64,
-        request: &RespondRequest,
+        (request, kept): (&RespondRequest, Option<&KeptAnswer>),
         (key, trust): (CallKey, Trust),
     ) -> Result<(), Error> {
         if !request.is_bare_opt_out() && self.predates_erasure(id, digest, request, trust) {
@@ -177,25 +205,22 @@ impl ShardLeader {
         let error = match owner {
             DecisionOwner::Current => {
                 let is_known = profile.offer_facts().proposition(request.offer, proposition).is_some();
-                let decided_for = request.decided_for.as_ref().unwrap_or(&id.customer);
-                let is_safe = is_known || is_linked || refunded.is_some();
-                if is_safe || !may_be_forgotten(&reader, (id, profile), (decided_for, at), now) {
+                if is_known || is_linked || refunded.is_some() {
                     return Ok(());
                 }
-                Error::NotFound(
-                    "send this outcome without the recommendationId: its decision is from an earlier user of the \
-                     device, or from a visitor's profile that may have expired or been evicted, so the proposition"
-                        .to_owned(),
-                )
+
+                let decided_for = request.decided_for.as_ref().unwrap_or(&id.customer);
+                let error = match *decided_for == id.customer {
+                    true => Forgotten::find(&reader, id, at, now).map(Error::Forgotten),
+                    false => check_source(profile, (decided_for, at), kept).err(),
+                };
+                let Some(error) = error else { return Ok(()) };
+                error
             }
             DecisionOwner::EarlierUser if is_linked && refunded.is_some_and(has_moved) => return Ok(()),
             // An opt-out belongs to the id that it was sent under.
             DecisionOwner::LastPerson(into) if request.opt_out.is_none() => Error::Moved { into },
-            DecisionOwner::LastPerson(_) | DecisionOwner::EarlierUser => Error::NotFound(
-                "send this outcome with the id of the customer who has its decision, and without the recommendationId \
-                 if that is refused: the link to that customer has ended since, so under this id the proposition"
-                    .to_owned(),
-            ),
+            DecisionOwner::LastPerson(_) | DecisionOwner::EarlierUser => Error::Forgotten(Forgotten::LinkEnded),
         };
 
         if is_new_outcome(&reader, id, &idempotency(key, now), trust, now) { Err(error) } else { Ok(()) }
@@ -262,7 +287,7 @@ impl ShardLeader {
 
         let window_ms = view.catalog.outcome_window_ms();
         let proposition = request.proposition.zip(request.decided_at).map(|((decision, rank), decided_at)| {
-            let answerable_until = decided_at.plus_ms(window_ms);
+            let answerable_until = decided_at.plus_ms(window_ms).max(request.expires_at.unwrap_or_default());
             let evidence = request.evidence && !may_be_replay;
             planning::Proposed { decision, rank, decided_at, answerable_until, evidence }
         });

@@ -148,6 +148,7 @@ async fn buy(
         customer: customer(number),
         proposition: None,
         decided_at: None,
+        expires_at: None,
         decided_for: None,
         offer,
         creative: CreativeKey::NONE,

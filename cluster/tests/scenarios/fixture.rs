@@ -231,6 +231,7 @@ pub(super) async fn impression(
         customer: customer(number),
         proposition: decided.map(|(id, _)| (id, 1)),
         decided_at: decided.map(|(_, at)| at),
+        expires_at: None,
         decided_for: None,
         offer,
         creative: CreativeKey::NONE,

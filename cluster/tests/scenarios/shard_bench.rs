@@ -194,6 +194,7 @@ impl Bench {
             customer: customer(number),
             proposition: None,
             decided_at: None,
+            expires_at: None,
             decided_for: None,
             offer,
             creative: CreativeKey::NONE,
@@ -211,7 +212,7 @@ impl Bench {
     }
 
     pub(super) fn record(&mut self, request: RespondRequest, call: Call) -> Caller {
-        let record = RecordRequest { event: CustomerEvent::Outcome(request), call, erasure_digest: 0 };
+        let record = RecordRequest { event: CustomerEvent::Outcome(request), call, erasure_digest: 0, kept: None };
         self.send(ShardRequest::Record(Arc::new(record)))
     }
 

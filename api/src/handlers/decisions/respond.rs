@@ -160,6 +160,7 @@ fn outcome(
         customer,
         proposition: shown.proposition,
         decided_at,
+        expires_at: token.map(|token| token.expires_at),
         decided_for: None,
         offer: shown.offer,
         creative: shown.creative,

@@ -29,7 +29,7 @@ enum Flood {
 }
 
 /// Each table with a quota that a flood reaches soon.
-const TABLES: [(&str, u64); 12] = [
+const TABLES: [(&str, u64); 14] = [
     ("profiles", 32),
     ("profileBytes", 100_000),
     ("names", 16),
@@ -39,6 +39,8 @@ const TABLES: [(&str, u64); 12] = [
     ("erasures", 16),
     ("visitors", 8),
     ("visitorBytes", 20_000),
+    ("visitorOrderBytes", 20_000),
+    ("visitorOutcomes", 64),
     ("visitorOptOuts", 8),
     ("visitorErasures", 8),
     ("siteOutcomeKeys", 16),

@@ -27,6 +27,10 @@ record! {
         /// The maximum bytes of visitors in memory, including responses kept for retries. Beyond it, the visitors who
         /// have been idle longest are evicted.
         pub visitor_bytes: u64 => "visitorBytes" = 8 << 30,
+        /// The maximum bytes of the orders of visitors. Orders stay when their visitor expires or is evicted.
+        pub visitor_order_bytes: u64 => "visitorOrderBytes" = 8 << 30,
+        /// The maximum number of impressions and outcomes that are kept after their visitor has expired or was evicted.
+        pub visitor_outcomes: u64 => "visitorOutcomes" = 250_000_000,
         /// The maximum number of visitors with opt-outs.
         pub visitor_opt_outs: u64 => "visitorOptOuts" = 25_000_000,
         /// The maximum number of erased visitors who are listed so that a restore can erase them again.
@@ -90,6 +94,10 @@ choice! {
         Visitors => "visitors",
         /// Bytes of the profiles of site visitors.
         VisitorBytes => "visitorBytes",
+        /// Bytes of the orders of site visitors.
+        VisitorOrderBytes => "visitorOrderBytes",
+        /// Impressions and outcomes of visitors that have expired or were evicted.
+        VisitorOutcomes => "visitorOutcomes",
         /// Visitors with opt-outs.
         VisitorOptOuts => "visitorOptOuts",
         /// Records of erased site visitors, kept so that a restored backup can erase them again.
@@ -102,10 +110,11 @@ choice! {
 }
 
 impl ShardTable {
-    /// Returns true if the table's entries expire, so that a full table frees up over time.
+    /// Returns true if the table's entries expire, so soon that a caller can wait for room in a full table.
     pub fn expires(self) -> bool {
-        use ShardTable::{Names, ProfileBytes, Profiles, VisitorOptOuts};
-        !self.evicts() && !matches!(self, Profiles | ProfileBytes | Names | VisitorOptOuts)
+        use ShardTable::{Names, ProfileBytes, Profiles, VisitorOptOuts, VisitorOrderBytes, VisitorOutcomes};
+        !self.evicts()
+            && !matches!(self, Profiles | ProfileBytes | Names | VisitorOptOuts | VisitorOrderBytes | VisitorOutcomes)
     }
 
     /// Returns true if the table makes room by evicting visitors, or by dropping the oldest days.
@@ -115,7 +124,8 @@ impl ShardTable {
 
     /// Returns true if calls without an API key may fill the whole table.
     pub fn is_for_sites(self) -> bool {
-        self.evicts() || matches!(self, ShardTable::VisitorOptOuts | ShardTable::SiteOutcomeKeys)
+        self.evicts()
+            || matches!(self, ShardTable::VisitorOptOuts | ShardTable::VisitorOutcomes | ShardTable::SiteOutcomeKeys)
     }
 
     /// Returns true if the table's quota is divided among the shards by their shares of the customers. The quotas of
@@ -151,6 +161,8 @@ impl Quotas {
             ShardTable::Erasures => self.erasures,
             ShardTable::Visitors => self.visitors,
             ShardTable::VisitorBytes => self.visitor_bytes,
+            ShardTable::VisitorOrderBytes => self.visitor_order_bytes,
+            ShardTable::VisitorOutcomes => self.visitor_outcomes,
             ShardTable::VisitorOptOuts => self.visitor_opt_outs,
             ShardTable::VisitorErasures => self.visitor_erasures,
             ShardTable::SiteOutcomeKeys => self.site_outcome_keys,

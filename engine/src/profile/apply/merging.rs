@@ -178,7 +178,7 @@ impl ProfileTransfer {
             former_ids: profile.merges().map_or(&[][..], Merges::former_ids).to_vec(),
             merged_before: profile.away().map_or(Timestamp(0), |away| away.merged_before),
             sealed_at: profile.away().map_or(Timestamp(0), |away| away.at),
-            known_since: profile.away().map_or(Timestamp(0), |away| away.known_since.max(away.user_since)),
+            user_since: profile.away().map_or(Timestamp(0), |away| away.user_since),
             arrivals: profile.merges().map_or(&[][..], Merges::arrivals).to_vec(),
         }
     }
@@ -386,7 +386,7 @@ impl<L: StateReader> Draft<'_, L> {
                 is_alias,
                 parent,
                 ended_at: Timestamp(0),
-                known_since: Timestamp(0),
+                user_since: Timestamp(0),
             })
         });
         Ok(())
@@ -404,8 +404,6 @@ impl<L: StateReader> Draft<'_, L> {
             unlink(profile, self.now());
         }
         profile.check_active(self.now())?;
-        let known_since =
-            self.known_since(&ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() });
         let interactions = profile.interactions.get_or_insert_default();
         if interactions.merges.is_open() {
             return Err(Refusal::Unmergeable(Unmergeable::Busy));
@@ -415,14 +413,13 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let units = self.give_up_units(interactions);
         let merged_before = interactions.merges.merged_before();
-        let (user_since, known_since) = interactions.merges.begin_link(into, known_since, self.now());
+        let user_since = interactions.merges.begin_link(into, self.now());
         let away = Away {
             merge: merge.merge,
             into: into.clone(),
             at: self.now(),
             merged_before,
             user_since,
-            known_since,
             leaving: Leaving::Sealed(Box::new(units)),
         };
         interactions.merges.replace_away(Some(away), self.now());
@@ -502,7 +499,7 @@ impl<L: StateReader> Draft<'_, L> {
         profile.interactions.get_or_insert_default().merges.change(|known| {
             known.arrivals.retain(|arrival| arrival.merge == merge.merge || arrival.from != from);
             for arrival in known.arrivals.iter_mut().filter(|arrival| arrival.merge == merge.merge) {
-                arrival.known_since = transfer.known_since;
+                arrival.user_since = transfer.user_since;
             }
             let inherited = transfer.arrivals.iter().filter(|arrival| arrival.from != merge.customer);
             known.arrivals.extend(inherited.map(|arrival| arrival.inherited_in(merge.merge, &from)));

@@ -8,6 +8,7 @@ pub mod erasures;
 mod events;
 mod fact_quota;
 pub(super) mod generation;
+pub mod kept;
 mod linking;
 pub mod merging;
 pub mod opt_outs;
@@ -36,6 +37,7 @@ use crate::limits::{
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::merging::Unmergeable;
+use crate::profile::command::trust::Caller;
 use crate::profile::command::{DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardOp};
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::records::LogRecord;
@@ -324,8 +326,8 @@ fn run<L: StateReader>(
         }
         ShardOp::PatchProfile { tenant, customer, patch } => draft.patch(tenant, customer, patch)?,
         ShardOp::PatchProfiles(table) => draft.patch_all(table)?,
-        ShardOp::Tick => lapse(draft, draft.now()),
-        ShardOp::Lapse(through) => lapse(draft, draft.now().min(*through)),
+        ShardOp::Tick => lapse(draft, draft.now(), &command.caller),
+        ShardOp::Lapse(through) => lapse(draft, draft.now().min(*through), &command.caller),
         ShardOp::Fence(to) => draft.writes.fence = Some(*to),
         ShardOp::Level(to) => draft.writes.level = Some(*to),
         ShardOp::Escrow { generation, messages } => receive_all(draft, *generation, messages),
@@ -377,14 +379,15 @@ fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messag
 }
 
 /// Removes expired data from the profiles and accounts that were due by `through`.
-fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) {
+fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp, caller: &Caller) {
     draft.writes.lapsed_through = Some(through);
+    let room = caller.evictions.as_deref().cloned().unwrap_or_default();
 
     let due = draft.reader().due(through);
     for id in due.profiles {
         if draft.reader().profile(&id).as_deref().and_then(Profile::expiry).is_some_and(|expiry| expiry <= draft.now())
         {
-            draft.drop_visitor(id, true);
+            draft.drop_visitor(id, &room);
         } else {
             let profile = draft.open_profile(&id);
             draft.store_profile(id, profile);

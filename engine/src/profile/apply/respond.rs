@@ -10,6 +10,7 @@ use crate::keys::{CapKey, Micros, OfferKey};
 use crate::model::settings::Sentiment;
 use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::fact_quota::Write;
+use crate::profile::apply::kept::KeptOutcomes;
 use crate::profile::apply::linking::places::Move;
 use crate::profile::apply::linking::{Joined, Spare};
 use crate::profile::apply::{Outcome, Refusal, Responded};
@@ -48,9 +49,13 @@ impl<L: StateReader> Draft<'_, L> {
             |named: &PropositionFact| profile.offer_facts().proposition(respond.offer, named.id()).is_none();
         let brought = respond.named_proposition(self.now()).filter(is_unknown);
 
-        // The proposition may have had outcomes before its visitor was evicted.
-        if let Some(proposition) = brought {
-            self.restore_outcomes(&id, &mut profile.interactions.get_or_insert_default().offers, proposition);
+        // The proposition may have had outcomes before its visitor was evicted. A refund joins no proposition.
+        let is_refund = respond.order.as_deref().is_some_and(|order| order.is_refund());
+        if let Some(proposition) = brought.filter(|_| !is_refund) {
+            let own = || KeptOutcomes::find(self.reader(), &id, proposition.id(), self.now());
+            if let Some(kept) = respond.kept.as_deref().cloned().or_else(own) {
+                kept.restore(&mut profile.interactions.get_or_insert_default().offers, proposition);
+            }
         }
 
         let responded = match respond.order.as_deref() {

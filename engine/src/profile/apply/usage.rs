@@ -183,7 +183,10 @@ impl Allowance<'_> {
         priority: Priority,
         draft: &Draft<'_, View<'_>>,
     ) -> Result<Option<Evictions>, Refusal> {
-        use ShardTable::{Names, ProfileBytes, Profiles, SiteOutcomeKeys, VisitorBytes, VisitorOptOuts, Visitors};
+        use ShardTable::{
+            Names, ProfileBytes, Profiles, SiteOutcomeKeys, VisitorBytes, VisitorOptOuts, VisitorOrderBytes,
+            VisitorOutcomes, Visitors,
+        };
         let reader = *draft.reader();
         let now = draft.now();
         let has_key = draft.trust == Trust::Key;
@@ -215,8 +218,8 @@ impl Allowance<'_> {
         let mut after = before;
         writes.keys.iter().for_each(|(_, kind, _)| after[kind.table()] += 1);
         // A page's write counts even if its key has no room, unless its retry would then count again.
-        let keeps_keys = self.has_room_for_site_keys(reader, tenant);
-        let drops_key = !keeps_keys && after[SiteOutcomeKeys] > before[SiteOutcomeKeys];
+        let drops_keys = !self.has_room_for(SiteOutcomeKeys, reader, tenant);
+        let drops_key = drops_keys && after[SiteOutcomeKeys] > before[SiteOutcomeKeys];
         if drops_key && op.needs_site_key() {
             return Err(Refusal::QuotaExceeded(SiteOutcomeKeys));
         }
@@ -227,26 +230,28 @@ impl Allowance<'_> {
                 check_half_of_profile(draft, id, profile, priority)?;
             }
         }
+        // Other writes can only join a stored order to an offer, and must not wait for room for orders.
+        if op.order().is_none() && !matches!(op, ShardOp::Past(_)) {
+            after[VisitorOrderBytes] = before[VisitorOrderBytes];
+        }
+
         let grows = |table| after[table] > before[table];
         let is_full = |table| if has_key { before[table] >= limit(table) } else { after[table] > limit(table) };
         if let Some(table) = refusing().find(|table| grows(*table) && is_full(*table)) {
             return Err(Refusal::QuotaExceeded(table));
         }
 
-        // A server's order outlasts its visitor, and then counts as a customer's data.
-        let order_bytes =
-            |profile: &Profile| profile.interactions.as_ref().map_or(0, |history| history.orders.weight());
-        let adds_order = |(id, new): &(ProfileId, Profile)| {
-            new.visitor.is_some() && order_bytes(new) > reader.profile(id).as_deref().map_or(0, order_bytes)
-        };
-        if has_key && is_full(ProfileBytes) && writes.profiles.iter().any(adds_order) {
-            return Err(Refusal::QuotaExceeded(ProfileBytes));
+        // The outcomes of a claimed id are kept even without room, so the id must get no more of them.
+        let has_room = self.has_room_for(VisitorOutcomes, reader, tenant);
+        let is_claimed = |(id, profile): &(ProfileId, Profile)| profile.visitor.is_some() && !id.customer.is_visitor();
+        if !has_room && !has_key && priority != Priority::OptOut && writes.profiles.iter().any(is_claimed) {
+            return Err(Refusal::QuotaExceeded(VisitorOutcomes));
         }
 
         let needs_memory = match (priority, has_key) {
             (Priority::OptOut, true) => false,
             (Priority::OptOut, false) | (Priority::Traffic, true) => grows(Profiles),
-            (_, true) => grows(ProfileBytes),
+            (_, true) => grows(ProfileBytes) || grows(VisitorOrderBytes),
             (_, false) => refusing().any(grows),
         };
         let is_new = || writes.profiles.iter().any(|(id, _)| reader.profile(id).is_none());
@@ -289,7 +294,12 @@ impl Allowance<'_> {
                 None => return Err(Refusal::QuotaExceeded(table)),
             }
         }
-        Ok((drops_key || !visitors.is_empty()).then_some(Evictions { visitors, keeps_keys }))
+
+        if !drops_key && visitors.is_empty() {
+            return Ok(None);
+        }
+        let without_room = if has_room { Vec::new() } else { vec![tenant.clone()] };
+        Ok(Some(Evictions { visitors, drops_keys, without_room }))
     }
 
     /// Refuses a table of profiles that comes near a quota, where each row must be judged by itself.
@@ -302,10 +312,8 @@ impl Allowance<'_> {
         if has_room { Ok(()) } else { Err(Refusal::NeedsSingleRows) }
     }
 
-    /// Returns true if there is room for the idempotency keys of outcomes from web pages. Without those keys, an
-    /// evicted visitor's retry looks like a new outcome.
-    pub fn has_room_for_site_keys(&self, reader: View<'_>, tenant: &TenantId) -> bool {
-        let table = ShardTable::SiteOutcomeKeys;
+    /// Returns true if there is room in a key table that refuses no write: `siteOutcomeKeys` or `visitorOutcomes`.
+    pub fn has_room_for(&self, table: ShardTable, reader: View<'_>, tenant: &TenantId) -> bool {
         reader.usage(tenant)[table] < self.share(table) && self.pressure < Pressure::Scarce
     }
 
@@ -314,7 +322,8 @@ impl Allowance<'_> {
     ///
     /// # Errors
     /// [`Refusal::ProfileFull`] if the profile has too many facts. [`Refusal::QuotaExceeded`] if a web page asks for a
-    /// customer, and pages have used up their share of the tenant's quota. A visitor evicts other visitors instead.
+    /// customer, and pages have used up their share of the tenant's quota. A visitor evicts other visitors instead,
+    /// but a claimed id also needs room in `visitorOutcomes`.
     pub fn check_room_for_impression(
         &self,
         reader: View<'_>,
@@ -337,9 +346,15 @@ impl Allowance<'_> {
         }
 
         let is_visitor = || profile.map_or(id.customer.is_visitor() || trust.is_anonymous(), |of| of.visitor.is_some());
-        if trust == Trust::Key || is_visitor() {
+        if trust == Trust::Key {
             return Ok(());
         }
+        if is_visitor() {
+            let table = ShardTable::VisitorOutcomes;
+            let has_room = id.customer.is_visitor() || self.has_room_for(table, reader, &id.tenant);
+            return if has_room { Ok(()) } else { Err(Refusal::QuotaExceeded(table)) };
+        }
+
         let used = reader.usage(&id.tenant);
         let is_full = |table, more| used[table] + more > self.limit(table, Priority::Traffic, false);
         if self.pressure >= Pressure::Scarce || is_full(ShardTable::ProfileBytes, IMPRESSION_BYTES) {

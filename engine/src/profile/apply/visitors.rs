@@ -1,7 +1,8 @@
 //! Visitors: profiles that expire when idle, and are evicted when their table is full (docs/adr/0055).
 //!
 //! A profile becomes a visitor's when it is created under a `visitor:` id, or by an anonymous call. When a visitor is
-//! dropped, only the opt-outs, the times of its links, and servers' orders with their experiments remain.
+//! dropped, its profile keeps only the opt-outs, the times of its links, and the orders with their experiments.
+//! The outcomes of its decisions go to the [key tables](super::kept).
 
 use std::collections::BTreeSet;
 
@@ -11,10 +12,8 @@ use crate::primitives::counting::Window;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::{Caller, Evictions};
 use crate::profile::command::{ShardOp, TakeAccount};
-use crate::profile::ledger::facts::{Candidate, OrderFacts, Source};
 use crate::profile::ledger::offer_facts::Evidence;
 use crate::profile::state::merges::{EndedLink, unlink};
-use crate::profile::state::suppression::Heirs;
 use crate::profile::state::{InteractionHistory, Profile, Visitor};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::KeyKind;
@@ -83,22 +82,12 @@ impl Profile {
 }
 
 impl InteractionHistory {
-    /// Returns the history that a dropped visitor keeps, and its expiry; `None` without a server's order, a link or an
+    /// Returns the history that a dropped visitor keeps, and its expiry; `None` without an order, a link or an
     /// opt-out that a customer has received. The opt-outs expire at `opt_out_expiry`.
     fn after_drop(&self, now: Timestamp, opt_out_expiry: Timestamp) -> Option<(InteractionHistory, Timestamp)> {
-        let is_of_server = |order: &OrderFacts| {
-            order.facts.iter().any(|fact| fact.source == Source::Server)
-                || order.candidates.iter().any(Candidate::is_redemption)
-        };
-
-        // A refund changes its order's experiments. A page's order in them stays too, or its repeat would count again.
-        let keeps_experiments = self.orders.iter().any(|order| is_of_server(&order) && !order.experiments.is_empty());
-        let stays = |order: &OrderFacts| is_of_server(order) || keeps_experiments && !order.experiments.is_empty();
-        let orders: Vec<_> = self.orders.iter().filter(stays).collect();
-
+        let orders: Vec<_> = self.orders.iter().collect();
         let links = self.merges.all_ended_links(now);
-        let erased: Vec<_> =
-            self.merges.erased_orders().iter().copied().filter(|order| order.heirs != Heirs::NoDevices).collect();
+        let erased = self.merges.erased_orders();
         let expiries = orders.iter().map(|order| order.until).chain(erased.iter().map(|order| order.until));
         let moved = self.merges.moved_orders();
         let expiries = expiries.chain(moved.iter().map(|order| order.until));
@@ -109,7 +98,8 @@ impl InteractionHistory {
         let until = expiries.chain(links.iter().map(EndedLink::expiry)).max()?;
 
         let mut kept = InteractionHistory::of_orders(&orders, now);
-        if keeps_experiments {
+        // A refund changes its order's experiments.
+        if orders.iter().any(|order| !order.experiments.is_empty()) {
             kept.experiments.clone_from(&self.experiments);
         }
         kept.merges.change(|known| {
@@ -118,14 +108,14 @@ impl InteractionHistory {
             known.given_opt_outs = given.to_vec();
         });
         kept.opt_outs.clone_from(&self.opt_outs);
-        kept.add_erased_orders(&erased);
+        kept.add_erased_orders(erased);
         kept.merges.add_moved_orders(moved.iter().copied());
         kept.merges.change(|known| known.is_dropped = true);
         Some((kept, until))
     }
 }
 
-/// Returns true if a device that is dropped at `now` keeps the end of its last link.
+/// Returns true if a device that is dropped at `now` keeps the end of its last link in its profile.
 fn keeps_link_end(end: Timestamp, now: Timestamp) -> bool {
     now < end.plus_ms(MERGED_MS)
 }
@@ -200,28 +190,30 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Drops the visitors and keys that the leader has chosen.
     pub(crate) fn evict(&mut self, tenant: &TenantId, evictions: &Evictions) {
-        if !evictions.keeps_keys {
+        if evictions.drops_keys {
             self.writes.keys.retain(|(_, kind, _)| *kind != KeyKind::SiteOutcome);
         }
         for customer in &evictions.visitors {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
             let is_written = self.writes.profiles.iter().any(|(written, _)| *written == id);
             if !is_written && self.reader().profile(&id).as_deref().and_then(Profile::expiry).is_some() {
-                self.drop_visitor(id, evictions.keeps_keys);
+                self.drop_visitor(id, evictions);
             }
         }
     }
 
-    /// Deletes a visitor's data, except unexpired opt-outs and servers' orders. Releases the visitor's reserved units,
+    /// Deletes a visitor's data, except unexpired opt-outs and orders. Releases the visitor's reserved units,
     /// and keeps the visitor's results in the totals of experiments.
-    pub(crate) fn drop_visitor(&mut self, id: ProfileId, keeps_keys: bool) {
+    pub(crate) fn drop_visitor(&mut self, id: ProfileId, room: &Evictions) {
         let mut profile = self.open_profile(&id);
         let now = self.now();
         unlink(&mut profile, now);
         let mut history = profile.interactions.unwrap_or_default();
         history.give_back(self, |_| true);
-        self.forget_decisions(&id, &history, keeps_keys);
-        if keeps_keys {
+
+        let link_end = history.merges.link_end(now).filter(|end| !keeps_link_end(*end, now));
+        self.keep_outcomes(&id, &history.offers, link_end, !room.without_room.contains(&id.tenant));
+        if !room.drops_keys {
             self.close_counted_days(&id, &history);
         }
 
@@ -240,26 +232,6 @@ impl<L: StateReader> Draft<'_, L> {
         let visitor = profile.visitor.filter(|_| now < opt_out_expiry);
         let visitor = visitor.map(|visitor| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..*visitor }));
         self.writes.profiles.push((id, Profile { visitor, ..Profile::default() }));
-    }
-
-    /// Keeps the later outcomes of a dropped visitor's decisions from counting what was counted already.
-    fn forget_decisions(&mut self, id: &ProfileId, history: &InteractionHistory, keeps_keys: bool) {
-        let now = self.now();
-        let propositions = history.offers.propositions();
-        let shown = || propositions.iter().filter(|known| known.is_joined);
-
-        let recent = || shown().filter(|known| now.since_ms(known.shown.at()) < DAY_MS);
-        for proposition in recent().filter(|_| keeps_keys) {
-            self.keep_outcomes(id, &history.offers, proposition);
-        }
-        if let Some(last) = recent().next_back() {
-            self.keep_time(id, last.shown.at(), keeps_keys);
-        }
-
-        let link_end = history.merges.link_end(now).filter(|end| !keeps_link_end(*end, now));
-        if let Some(last) = shown().map(|known| known.shown.at()).max().max(link_end) {
-            self.note_forgotten(id, last);
-        }
     }
 
     /// Keeps a visitor whose history is deleted from counting again for learning or experiments. Calls

@@ -230,8 +230,8 @@ pub struct ProfileTransfer {
     pub merged_before: Timestamp,
     /// The time at which the profile was sealed. None of its records is later.
     pub sealed_at: Timestamp,
-    /// The time before which a decision under the id may have had outcomes in a dropped profile, or in an earlier user's.
-    pub known_since: Timestamp,
+    /// The end of the id's last link to another person; 0 if there is none. Earlier decisions are not the target's.
+    pub user_since: Timestamp,
     /// The merges into the profile, which the target inherits.
     pub arrivals: Vec<Arrival>,
 }

@@ -30,6 +30,7 @@ use crate::limits::KEPT_ANSWER_BYTES;
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::Window;
+use crate::profile::apply::kept::KeptOutcomes;
 use crate::profile::command::cap_takes::CapTakes;
 use crate::profile::command::decision::{Decision, Ghost};
 use crate::profile::command::handover::HandoverStep;
@@ -557,6 +558,8 @@ pub struct Respond {
     pub withheld: bool,
     /// The holdouts by which a merge decides `withheld` again; `None` for an order, and if the sender has left no doubt.
     pub holdouts: Option<Holdouts>,
+    /// What a dropped visitor has done with the proposition, if that visitor's id was merged into this profile since.
+    pub kept: Option<Box<KeptOutcomes>>,
     /// The changes to behavioral metrics, for the outcome and for the impression that it may imply.
     pub metrics: MetricUpdates,
 }

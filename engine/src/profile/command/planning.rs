@@ -140,6 +140,7 @@ pub fn plan_respond(
         opt_out: request.opt_out,
         withheld: request.withheld,
         holdouts,
+        kept: None,
         metrics: MetricUpdates::default(),
     }
 }

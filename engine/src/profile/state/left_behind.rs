@@ -312,19 +312,14 @@ impl Merges {
     }
 
     /// Notes that the id begins a link to `into`. That link continues the last one only if both lead to one person.
-    /// Returns its [`Away::user_since`] and its [`Away::known_since`], which is `known_since` for a new link.
-    pub(crate) fn begin_link(
-        &mut self,
-        into: &CustomerId,
-        known_since: Timestamp,
-        now: Timestamp,
-    ) -> (Timestamp, Timestamp) {
+    /// Returns its [`Away::user_since`].
+    pub(crate) fn begin_link(&mut self, into: &CustomerId, now: Timestamp) -> Timestamp {
         if let Some(continued) = self.away().filter(|last| last.into == *into && last.is_listed(now)) {
-            return (continued.user_since, continued.known_since);
+            return continued.user_since;
         }
 
         self.change(|known| known.moved_orders.iter_mut().for_each(|order| order.is_of_last_link = false));
-        (self.link_end(now).unwrap_or_default(), known_since)
+        self.link_end(now).unwrap_or_default()
     }
 
     /// Returns the record of an order that went to another profile. O(log orders).

@@ -97,8 +97,6 @@ pub struct Away {
     pub merged_before: Timestamp,
     /// The end of the id's last link to another person; 0 if there is none. Earlier decisions are not the target's.
     pub user_since: Timestamp,
-    /// An earlier decision under the id may have had outcomes in a visitor's profile that was dropped before the merge.
-    pub known_since: Timestamp,
     /// The progress of the merge at the source.
     pub leaving: Leaving,
 }
@@ -175,8 +173,8 @@ pub struct Arrival {
     pub parent: Option<MergeId>,
     /// The time at which the alias ended; 0 if it has not. The record stays for a day more, for a retry of that call.
     pub ended_at: Timestamp,
-    /// The later of the source's [`Away::known_since`] and [`Away::user_since`], once its contents have arrived.
-    pub known_since: Timestamp,
+    /// The source's [`Away::user_since`], once its contents have arrived.
+    pub user_since: Timestamp,
 }
 
 impl Arrival {

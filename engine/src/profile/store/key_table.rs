@@ -24,15 +24,23 @@ pub enum KeyKind {
     Event,
     /// Erased customers.
     Erasure,
-    /// Idempotency keys of outcomes that pages report without an API key, and recent impressions of dropped visitors.
+    /// Idempotency keys of outcomes that pages report without an API key, and the days on which dropped visitors have counted.
     SiteOutcome,
     /// Erased visitors.
     VisitorErasure,
+    /// The outcomes of the decisions of dropped visitors.
+    VisitorOutcome,
 }
 
 impl KeyKind {
-    pub(crate) const ALL: [KeyKind; 5] =
-        [KeyKind::Outcome, KeyKind::Event, KeyKind::Erasure, KeyKind::SiteOutcome, KeyKind::VisitorErasure];
+    pub(crate) const ALL: [KeyKind; 6] = [
+        KeyKind::Outcome,
+        KeyKind::Event,
+        KeyKind::Erasure,
+        KeyKind::SiteOutcome,
+        KeyKind::VisitorErasure,
+        KeyKind::VisitorOutcome,
+    ];
 
     pub(crate) fn table(self) -> ShardTable {
         match self {
@@ -41,6 +49,7 @@ impl KeyKind {
             KeyKind::Erasure => ShardTable::Erasures,
             KeyKind::SiteOutcome => ShardTable::SiteOutcomeKeys,
             KeyKind::VisitorErasure => ShardTable::VisitorErasures,
+            KeyKind::VisitorOutcome => ShardTable::VisitorOutcomes,
         }
     }
 }
@@ -106,9 +115,14 @@ impl KeyTable {
 
     /// Returns the tag of a digest that has not expired. It searches one page of each bucket.
     pub(crate) fn get(&self, digest: u64, now: Timestamp) -> Option<u16> {
-        self.buckets.iter().rev().take_while(|(until, _)| now < **until).find_map(|(_, bucket)| {
+        self.find(digest, now).map(|(_, tag)| tag)
+    }
+
+    /// Returns the latest expiry of a digest and its tag, if that expiry is after `time`.
+    fn find(&self, digest: u64, time: Timestamp) -> Option<(Timestamp, u16)> {
+        self.buckets.iter().rev().take_while(|(until, _)| time < **until).find_map(|(until, bucket)| {
             let page = bucket.get(Slot::of(digest))?;
-            search(page, digest).ok().map(|index| tag(&page[index]))
+            search(page, digest).ok().map(|index| (*until, tag(&page[index])))
         })
     }
 
@@ -117,12 +131,13 @@ impl KeyTable {
         self.buckets.values().next_back()?.get(slot)
     }
 
-    /// Adds an entry, or replaces its tag. O(page).
+    /// Adds an entry, or replaces its tag. An entry that expires later keeps its expiry. O(page).
     pub(crate) fn insert(&mut self, entry: KeyEntry) {
+        let until = self.find(entry.digest, entry.until).map_or(entry.until, |(later, _)| later);
         let [_, a, b, c, d, e, f, g] = Slot(0).digest(entry.digest).to_be_bytes();
         let [high, low] = entry.tag.to_be_bytes();
         let packed = [a, b, c, d, e, f, g, high, low];
-        let page = self.page_mut(entry.until, Slot::of(entry.digest));
+        let page = self.page_mut(until, Slot::of(entry.digest));
         match search(page, entry.digest) {
             Ok(index) => page[index] = packed,
             Err(index) => {
@@ -223,6 +238,15 @@ mod tests {
         let places: usize = table.buckets[&Timestamp(1)].values().map(|page| page.capacity()).sum();
         assert_eq!(table.len(), 100_000);
         assert!(places * size_of::<Packed>() < 940_000, "{places}");
+    }
+
+    #[test]
+    fn a_key_that_is_written_again_has_its_last_tag_and_its_latest_expiry() {
+        let mut table = KeyTable::default();
+        for (tag, until) in [(1, 5), (2, 9), (3, 7)] {
+            table.insert(KeyEntry { digest: 4, tag, until: Timestamp(until) });
+        }
+        assert_eq!([0, 8, 9].map(|now| table.get(4, Timestamp(now))), [Some(3), Some(3), None]);
     }
 
     proptest! {

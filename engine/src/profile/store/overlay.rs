@@ -478,8 +478,12 @@ impl StateReader for View<'_> {
 
     fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16> {
         let pending = self.overlay.keys.get(&(tenant.clone(), kind)).and_then(|keys| keys.get(&digest));
-        let tag = pending.filter(|touched| now < touched.value.until).map(|touched| touched.value.tag);
-        tag.or_else(|| self.base.key(tenant, kind, digest, now))
+        let stored = || self.base.key(tenant, kind, digest, now);
+        match pending {
+            // A key that is written again keeps its latest expiry.
+            Some(Touched { value, .. }) => (now < value.until || stored().is_some()).then_some(value.tag),
+            None => stored(),
+        }
     }
 
     fn due(&self, now: Timestamp) -> Due {

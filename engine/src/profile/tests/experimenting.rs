@@ -116,6 +116,7 @@ fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16,
         opt_out: None,
         withheld: key.is_multiple_of(3),
         holdouts: None,
+        kept: None,
         order: None,
         metrics: Default::default(),
     }

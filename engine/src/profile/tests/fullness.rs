@@ -150,6 +150,7 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         opt_out: None,
         withheld: false,
         holdouts: None,
+        kept: None,
         order: None,
         metrics: Default::default(),
     }

@@ -218,6 +218,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         opt_out: Some(OptOut::Category(CategoryKey(5))),
         withheld: false,
         holdouts: None,
+        kept: None,
         order: None,
         metrics: Default::default(),
     };
@@ -541,14 +542,14 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     }
     let kept: [(&[MergeStep], &[u8]); 4] = [
         (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0\0\0\x01\0\0\0\0\0"),
-        (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0\0\0\0\0\0\0"),
+        (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0\0\0\0\0\0"),
         (
             &[seal.clone(), MergeStep::Leave],
-            b"\x01\x07\x03bob\xfb\xd0\x07\xfb\xd0\x07\0\0\x01\xfd\xfe\xff\xff\xff\xff\xff\xff\xff\0\0\0\0",
+            b"\x01\x07\x03bob\xfb\xd0\x07\xfb\xd0\x07\0\x01\xfd\xfe\xff\xff\xff\xff\xff\xff\xff\0\0\0\0",
         ),
         (
             &[seal.clone(), MergeStep::Leave, MergeStep::Unlink],
-            b"\x01\x07\x03bob\xfb\xd0\x07\xfb\xd0\x07\0\0\x02\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\xfb\xd0\x07\0\0\x01\xfb\xd0\x07",
+            b"\x01\x07\x03bob\xfb\xd0\x07\xfb\xd0\x07\0\x02\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\xfb\xd0\x07\0\0\x01\xfb\xd0\x07",
         ),
     ];
     for (steps, bytes) in kept {

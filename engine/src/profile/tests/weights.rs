@@ -58,7 +58,7 @@ fn full_merges_weigh_at_least_their_size() {
             is_alias: true,
             parent: None,
             ended_at: Timestamp(0),
-            known_since: Timestamp(0),
+            user_since: Timestamp(0),
         };
         history.merges.change(|known| known.arrivals.extend((0..MERGES_PER_PROFILE).map(arrival)));
         assert_eq!(history.merges.arrivals().len(), MERGES_PER_PROFILE);

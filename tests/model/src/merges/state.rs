@@ -104,6 +104,7 @@ pub(crate) fn impression_of(ProfileId { tenant, customer }: ProfileId, key: u64)
         opt_out: None,
         withheld: false,
         holdouts: None,
+        kept: None,
         order: None,
         metrics: Default::default(),
     }))

@@ -1,11 +1,12 @@
 //! A decision stays with the profile that has it: an outcome reaches that profile, or is refused.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::undoing::{DEVICE, delete, is_out, link, person_of, set_quota};
-use super::{status, wait_days};
+use super::{KEYS, status, wait_days};
 use crate::real_cases::Shop;
 use crate::real_cases::refunds::with;
 
@@ -26,7 +27,7 @@ async fn after_view_and_sign_in(is_signed_in: bool) -> (Shop, Value) {
 }
 
 /// Returns the offer's report since the start of the test.
-async fn report(shop: &Shop) -> Value {
+pub(super) async fn report(shop: &Shop) -> Value {
     shop.get("reports?groupBy=offer&from=2026-06-01").await["items"][0].take()
 }
 
@@ -123,7 +124,7 @@ async fn a_decision_stays_with_its_person_however_long_the_link_has_lasted() {
 }
 
 /// Returns an outcome of the device for the first offer of a decision.
-fn outcome_of(decision: &Value, outcome: &str, key: &str) -> Value {
+pub(super) fn outcome_of(decision: &Value, outcome: &str, key: &str) -> Value {
     let token = &decision["recommendationId"];
     json!({"customerId": DEVICE, "recommendationId": token, "rank": 1, "outcome": outcome, "idempotencyKey": key})
 }
@@ -141,17 +142,17 @@ async fn the_decision_of_an_expired_visitor_implies_no_second_impression() {
             "sign-in" => link(&shop, DEVICE, "ann").await,
             _ => {}
         }
-        assert_eq!(status(&shop, "POST", "respond", outcome_of(&decision, "click", "1")).await, 404, "{next}");
+        shop.post("respond", outcome_of(&decision, "click", "1")).await;
 
         let opt_out = with(outcome_of(&decision, "opt_out", "2"), json!({"outcomeDetails": {"scope": "all"}}));
         shop.post("respond", opt_out).await;
         assert!(is_out(&shop, DEVICE).await);
-        assert_eq!(impressions_and_clicks(&shop).await, [1, 0], "{next}");
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{next}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_visitors_late_outcome_counts_unless_its_impression_may_be_forgotten() {
+async fn an_expired_visitors_late_outcome_implies_its_first_impression() {
     let shop = Shop::open().await;
     shop.show(&shop.recommend(DEVICE).await).await;
     wait_days(&shop, 2).await;
@@ -175,7 +176,7 @@ async fn an_expired_visitors_order_counts_once_and_can_be_refunded_with_its_deci
             link(&shop, DEVICE, "ann").await;
         }
 
-        assert_eq!(status(&shop, "POST", "respond", order("second")).await, 404);
+        assert_eq!(shop.post("respond", order("second")).await["repeat"], true);
         shop.post("respond", with(order("refund"), json!({"refundId": "r", "conversionValue": -20}))).await;
         let report = report(&shop).await;
         assert_eq!([&report["impressions"], &report["conversions"], &report["revenue"]], [1.0, 1.0, 30.0]);
@@ -183,15 +184,16 @@ async fn an_expired_visitors_order_counts_once_and_can_be_refunded_with_its_deci
 }
 
 /// Evicts the device by filling the table of visitors with other ones.
-async fn evict(shop: &Shop) {
+pub(super) async fn evict(shop: &Shop) {
     shop.put(&format!("profiles/{DEVICE}"), json!({"attributes": {"mark": 1}})).await;
     shop.node.clock.advance(Duration::from_secs(1));
     set_quota(shop, "visitors", 4).await;
-    for other in 0..60 {
+    for _ in 0..60 {
+        let other = KEYS.fetch_add(1, Ordering::Relaxed);
         shop.put(&format!("profiles/visitor:web:{other}"), json!({"attributes": {"a": 1}})).await;
     }
 
-    // A device with a server's order keeps a profile.
+    // A device with an order keeps a profile.
     let rest = shop.node.call("GET", &format!("/api/v1/profiles/{DEVICE}"), "").await.json();
     assert_eq!(rest["attributes"]["mark"], Value::Null);
 }
@@ -210,14 +212,13 @@ async fn a_sign_in_does_not_make_a_dropped_visitors_impression_count_again() {
         link(&shop, "ann", "ben").await;
 
         for (id, outcome) in [DEVICE, "ann", "ben"].into_iter().flat_map(|id| [(id, "impression"), (id, "click")]) {
-            let body = with(outcome_of(&decision, outcome, outcome), json!({"customerId": id}));
-            assert_eq!(status(&shop, "POST", "respond", body).await, 404, "{outcome} of {id} after {days} days");
+            shop.report("respond", with(outcome_of(&decision, outcome, outcome), json!({"customerId": id}))).await;
         }
 
         let opt_out = with(outcome_of(&decision, "opt_out", "out"), json!({"outcomeDetails": {"scope": "all"}}));
         shop.post("respond", opt_out).await;
         assert!(is_out(&shop, "ben").await);
-        assert_eq!(impressions_and_clicks(&shop).await, [1, 0], "after {days} days");
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "after {days} days");
     }
 }
 
@@ -285,20 +286,88 @@ async fn a_proposition_returns_with_all_its_outcomes_and_takes_them_to_a_sign_in
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_eviction_without_room_for_keys_refuses_the_outcomes_of_its_decisions() {
-    for signs_in in [false, true] {
+async fn a_refund_after_an_eviction_and_a_sign_in_does_not_make_the_impression_count_again() {
+    let shop = Shop::open().await;
+    let decision = shop.recommend(DEVICE).await;
+    let order = |key| with(outcome_of(&decision, "conversion", key), json!({"orderId": "1", "conversionValue": 50}));
+    shop.post("respond", order("first")).await;
+    evict(&shop).await;
+    link(&shop, DEVICE, "ann").await;
+
+    shop.post("respond", with(order("refund"), json!({"refundId": "r", "conversionValue": -20}))).await;
+    shop.post("respond", outcome_of(&decision, "click", "click")).await;
+    assert_eq!(impressions_and_clicks(&shop).await, [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_visitor_who_is_dropped_without_room_has_only_the_earlier_decisions_refused() {
+    for (is_evicted, signs_in) in [(true, false), (true, true), (false, false), (false, true)] {
         let shop = Shop::open().await;
-        set_quota(&shop, "siteOutcomeKeys", 0).await;
+        set_quota(&shop, "visitorOutcomes", 0).await;
         let decision = shop.recommend(DEVICE).await;
         shop.post("respond", outcome_of(&decision, "click", "1")).await;
-        evict(&shop).await;
+        shop.node.clock.advance(Duration::from_millis(1));
+        let later = shop.recommend(DEVICE).await;
+
+        if is_evicted {
+            evict(&shop).await
+        } else {
+            wait_days(&shop, 31).await
+        }
         if signs_in {
             link(&shop, DEVICE, "ann").await;
         }
 
-        assert_eq!(status(&shop, "POST", "respond", outcome_of(&decision, "click", "2")).await, 404);
-        assert_eq!(impressions_and_clicks(&shop).await, [1, 1]);
+        let refusal = shop.node.call("POST", "/api/v1/respond", &outcome_of(&decision, "click", "2").to_string()).await;
+        assert!(refusal.status == 404 && refusal.json().to_string().contains("visitorOutcomes"), "{refusal:?}");
+        shop.post("respond", outcome_of(&later, "click", "3")).await;
+        assert_eq!(impressions_and_clicks(&shop).await, [2, 2], "{is_evicted}, {signs_in}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_does_not_bring_back_a_proposition_whose_later_outcomes_had_no_room() {
+    let shop = Shop::open().await;
+    let decision = shop.recommend(DEVICE).await;
+    let order = |key| with(outcome_of(&decision, "conversion", key), json!({"orderId": "1", "conversionValue": 50}));
+    shop.post("respond", order("first")).await;
+    evict(&shop).await;
+    shop.post("respond", outcome_of(&decision, "click", "1")).await;
+    set_quota(&shop, "visitorOutcomes", 0).await;
+    wait_days(&shop, 31).await;
+
+    shop.post("respond", with(order("refund"), json!({"refundId": "r", "conversionValue": -20}))).await;
+    assert_eq!(status(&shop, "POST", "respond", outcome_of(&decision, "click", "2")).await, 404);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_device_that_reaches_its_earlier_user_through_another_customer_brings_its_dropped_outcomes() {
+    let shop = Shop::open().await;
+    link(&shop, DEVICE, "ann").await;
+    delete(&shop, &format!("{DEVICE}/alias")).await;
+    shop.node.clock.advance(Duration::from_secs(120));
+    let decision = shop.recommend(DEVICE).await;
+    shop.post("respond", outcome_of(&decision, "click", "1")).await;
+    evict(&shop).await;
+
+    link(&shop, DEVICE, "ben").await;
+    link(&shop, "ben", "ann").await;
+    assert_eq!(shop.post("respond", outcome_of(&decision, "click", "2")).await["repeat"], true);
+    assert_eq!(impressions_and_clicks(&shop).await, [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shorter_outcome_window_does_not_make_an_earlier_decisions_outcome_count_again() {
+    let shop = Shop::open().await;
+    shop.import(json!({"offers": [{"id": "a", "name": "A", "status": "active", "caps": []}]})).await;
+    let decision = shop.recommend("ann").await;
+    shop.put("settings?wait=all", json!({"outcomeWindowDays": 1})).await;
+
+    for key in ["1", "2", "3"] {
+        shop.post("respond", with(outcome_of(&decision, "click", key), json!({"customerId": "ann"}))).await;
+        wait_days(&shop, 3).await;
+    }
+    assert_eq!(impressions_and_clicks(&shop).await, [1, 1]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! The law "Person" of docs/adr/0079: all ids of a person act alike, and only an opt-in lifts an opt-out.
 
 mod decisions;
+mod dropped;
 mod model;
 mod once_per_id;
 mod undoing;
@@ -24,7 +25,7 @@ use crate::decision_log;
 use crate::ledger::all_items;
 use crate::node::key_of;
 
-/// The number of idempotency keys that [`try_order`] has used.
+/// Gives each idempotency key of [`try_order`], and each visitor who evicts others, a number of its own.
 static KEYS: AtomicUsize = AtomicUsize::new(0);
 
 async fn status(shop: &Shop, method: &str, path: &str, body: Value) -> u16 {

@@ -96,11 +96,7 @@ async fn a_dropped_day_leaves_an_experiment_even_after_its_visitor_has_expired()
         shop.node.clock.advance(Duration::from_hours(24 * 200));
         tokio::time::sleep(Duration::from_secs(30)).await;
         let export = shop.node.call("GET", "/api/v1/profiles/visitor:web:eve/export", "").await.json();
-        assert_eq!(
-            export["experiments"][0].is_object(),
-            is_confirmed,
-            "only a server's order keeps a visitor enrolled"
-        );
+        assert!(export["experiments"][0].is_object(), "an order keeps its visitor enrolled");
         check().await;
     }
 }
@@ -137,4 +133,52 @@ async fn sign_ins_bring_a_customer_no_more_orders_than_pages_may_report() {
         shop.as_page(&[message("alias", &token, json!({"previousId": visitor}))]).await;
         assert_eq!(shop.profile("ann").await["metrics"]["spent"], 6);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pages_order_counts_once_whether_or_not_its_visitor_has_expired() {
+    let cases = [(false, false), (false, true), (true, false), (true, true)];
+    for (idle_days, (signs_in, is_server)) in [400, 1].into_iter().flat_map(|days| cases.map(|case| (days, case))) {
+        let shop = Shop::experimenting().await;
+        shop.set_quotas(json!({"visitorIdleSeconds": idle_days * 86_400})).await;
+        shop.show_bike(json!({"visitor": "eve"})).await;
+        assert_eq!(shop.as_page(&[order("eve", "1", 80)]).await, ALL_ACCEPTED);
+
+        shop.node.clock.advance(Duration::from_hours(2 * 24));
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        if signs_in {
+            shop.node.ok("POST", "/api/v1/profiles/bob/merge", r#"{"from": "visitor:web:eve"}"#).await;
+        }
+
+        if is_server {
+            let customer = if signs_in { "bob" } else { "visitor:web:eve" };
+            let body = json!({"customerId": customer, "offerId": "Bike", "outcome": "conversion", "orderId": "1",
+                "conversionValue": 80, "idempotencyKey": "server"});
+            shop.node.ok("POST", "/api/v1/respond", &body.to_string()).await;
+        } else {
+            shop.as_page(&[order("eve", "1", 80)]).await;
+        }
+        let counted = shop.rows("from=2026-06-01", &["conversions", "revenue"]).await;
+        assert_eq!(counted, json!([[1, 80]]), "{idle_days}, {signs_in}, {is_server}");
+        assert_eq!(shop.converted().await, [1, 80], "{idle_days}, {signs_in}, {is_server}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_that_fill_their_share_of_visitors_orders_leave_room_for_servers_and_customers() {
+    let shop = Shop::experimenting().await;
+    shop.set_quotas(json!({"visitorOrderBytes": 40_000, "visitors": 8, "profileBytes": 20_000})).await;
+
+    let mut refusals = Vec::new();
+    for visitor in (0..80).map(|number| format!("v{number}")) {
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        refusals.extend(shop.as_page(&[visitors_order(&visitor)]).await);
+    }
+    assert!(refusals.len() > 20 && refusals.iter().all(|reason| reason.contains("visitorOrderBytes")), "{refusals:?}");
+
+    for customer in ["visitor:web:v79", "cy"] {
+        let body = json!({"customerId": customer, "type": "Order Completed", "orderId": "2", "idempotencyKey": "2"});
+        shop.node.ok("POST", "/api/v1/events", &body.to_string()).await;
+    }
+    shop.show_bike(json!({"visitor": "eve"})).await;
 }

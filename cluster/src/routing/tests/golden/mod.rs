@@ -152,6 +152,7 @@ pub(crate) fn messages() -> Vec<Message> {
         customer: customer("c"),
         proposition: Some((DecisionId(1), 2)),
         decided_at: Some(Timestamp(3)),
+        expires_at: Some(Timestamp(8)),
         decided_for: Some(customer("d")),
         offer: OfferKey(6),
         creative: CreativeKey(7),
@@ -177,7 +178,8 @@ pub(crate) fn messages() -> Vec<Message> {
         order: None,
         at: None,
     };
-    let record = |event| shard(ShardRequest::Record(Arc::new(RecordRequest { event, call, erasure_digest: 7 })));
+    let record =
+        |event| shard(ShardRequest::Record(Arc::new(RecordRequest { event, call, erasure_digest: 7, kept: None })));
     let write = |class| shard(ShardRequest::Write { class, ops: vec![ShardOp::Fence(Revision(9))] });
     let lookup = |lookup| shard(ShardRequest::Lookup(tenant(), lookup));
     let scan = |scan| shard(ShardRequest::Scan(scan, Portion { slots: Slots::all(), with_departed: true }));
@@ -210,6 +212,7 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::Parents { customer: customer("c"), of: customer("d") }),
         lookup(Lookup::MovedOrders { customer: customer("c"), into: customer("d") }),
         lookup(Lookup::Customer(9)),
+        lookup(Lookup::Kept { customer: customer("c"), proposition: (DecisionId(9), 1), at: Timestamp(5) }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
         lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token(SiteRowKey(2)) }),
@@ -374,6 +377,7 @@ fn name_of(answer: &Result<PeerAnswer, Error>) -> &'static str {
                 ShardAnswer::Short(_) => "short",
                 ShardAnswer::CodeOwners(_) => "code owners",
                 ShardAnswer::MovedOrders(_) => "moved orders",
+                ShardAnswer::Kept(_) => "kept outcomes",
             },
         },
         Err(error) => match error {
@@ -399,6 +403,8 @@ fn name_of(answer: &Result<PeerAnswer, Error>) -> &'static str {
             Error::Order(_) => "refund",
             Error::ProfileFull => "profile full",
             Error::Forwarded { .. } => "forwarded",
+            Error::Forgotten(_) => "forgotten",
+            Error::NeedsKeptOutcomes => "needs kept outcomes",
         },
     }
 }
@@ -493,6 +499,7 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
             Some(Slot(7)),
         )),
         of_shard(ShardAnswer::MovedOrders(Vec::new())),
+        of_shard(ShardAnswer::Kept(Ok(Some(Default::default())))),
         of_shard(ShardAnswer::Transfer(Box::default())),
         of_shard(ShardAnswer::Arriving(Some(Arriving::Received))),
         Err(Error::Partial {
@@ -522,6 +529,8 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         Err(Error::Order(proffer_engine::profile::ledger::contribution::OrderError::OrderWithoutValue)),
         Err(Error::ProfileFull),
         Err(Error::Forwarded { slot: Slot(6) }),
+        Err(Error::Forgotten(proffer_engine::profile::apply::kept::Forgotten::NoRoom)),
+        Err(Error::NeedsKeptOutcomes),
         Ok(PeerAnswer::Decided(Box::new(decided()))),
         Ok(PeerAnswer::Called(
             ShardAnswer::Profile(Some(Box::new(ProfileView {

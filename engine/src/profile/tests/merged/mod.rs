@@ -151,6 +151,7 @@ fn responding(
         opt_out: None,
         withheld: false,
         holdouts: None,
+        kept: None,
         order: None,
         metrics: Default::default(),
     }

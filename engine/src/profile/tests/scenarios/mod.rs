@@ -127,6 +127,7 @@ impl Fixture {
             opt_out: None,
             withheld: false,
             holdouts: None,
+            kept: None,
             order: None,
             metrics: Default::default(),
         }

@@ -1,0 +1,260 @@
+//! What a dropped visitor leaves in the key tables, so that each outcome of its decisions still counts exactly once.
+//!
+//! The keys lie in the slot of the visitor's id. After a sign-in, the customer's shard must ask that slot for them.
+//! Without room for the keys, the slot keeps one time instead, and refuses the outcomes of earlier decisions.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+
+use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::catalog::outcomes::IMPRESSION;
+use crate::keys::OutcomeKey;
+use crate::limits::OUTCOME_WINDOW_DAYS_MAX;
+use crate::profile::apply::draft::Draft;
+use crate::profile::ledger::offer_facts::{Evidence, OfferFacts, OutcomeFact, PropositionFact, PropositionId};
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::tallies::evidence_rules::Provenance;
+use crate::time::{DAY_MS, Day, Timestamp};
+
+/// The longest time for which a decision can have outcomes.
+const WINDOW_MAX_MS: i64 = OUTCOME_WINDOW_DAYS_MAX as i64 * DAY_MS;
+/// Bounds the rounding of expiry times: a key is kept at most 1/`BUCKETS_MIN` longer than its outcome window.
+const BUCKETS_MIN: i64 = 4;
+/// The number of 16-bit tags that hold a time in milliseconds.
+const TAGS_PER_TIME: u16 = 3;
+/// Takes the place of an order's hash in a restored outcome. The order's own facts recognize its repeats and refunds.
+const FORGOTTEN_ORDER: NonZeroU64 = NonZeroU64::MAX;
+
+/// What a dropped visitor has done with a proposition that was shown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct KeptOutcomes {
+    /// True if learning has counted the impression, and may still count its success.
+    is_evidence: bool,
+    /// The types of the outcomes without an order, and of those with one.
+    types: [Vec<OutcomeKey>; 2],
+}
+
+/// The reason why nobody can tell whether an outcome of a decision has counted already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+pub enum Forgotten {
+    /// The decision has stayed with a person whom the device no longer leads to.
+    #[error(
+        "this decision is from before a sign-out or from an earlier user of the device, so nothing was recorded; send \
+         the outcome with the id of the customer who has the decision, or else without the recommendationId"
+    )]
+    LinkEnded,
+    /// A visitor was dropped while there was no room for its outcomes.
+    #[error(
+        "this outcome may have counted already, so nothing was recorded: visitors were evicted or expired while the \
+         quota visitorOutcomes was full or memory was short; send it without the recommendationId if it is new"
+    )]
+    NoRoom,
+}
+
+/// A time before which the outcomes of a device's decisions are refused.
+#[derive(Clone, Copy)]
+enum Horizon {
+    /// The end of the id's last link.
+    LinkEnd,
+    /// Just after the last decision whose outcomes had no room. All `visitor:` ids of a slot share it.
+    NoRoom,
+}
+
+/// The things that a dropped visitor leaves in the key tables. Each has a tag.
+#[derive(Clone, Copy)]
+enum Kept {
+    /// A proposition was shown. The tag is 1 for [`KeptOutcomes::is_evidence`].
+    Impression(PropositionId),
+    /// The tag is the entry `number` of one of a proposition's [`KeptOutcomes::types`].
+    Outcome { proposition: PropositionId, has_order: bool, number: u16 },
+    /// The visitor has counted for learning or an experiment on this day.
+    ClosedDay(Day),
+    /// The tag holds 16 bits of a time. Part 0 has the lowest ones.
+    Time { of: Horizon, part: u16 },
+}
+
+impl Kept {
+    fn kind(self) -> KeyKind {
+        if matches!(self, Kept::ClosedDay(_)) { KeyKind::SiteOutcome } else { KeyKind::VisitorOutcome }
+    }
+
+    /// Returns the digest of the key. It lies in the slot of `id`, and so moves with the id.
+    fn digest(self, reader: &impl StateReader, id: &ProfileId) -> u64 {
+        let of_proposition = |(decision, rank): PropositionId| u128::from(decision.0) << 16 | u128::from(rank);
+        let (kind, number, subject): (u8, u16, u128) = match self {
+            Kept::Impression(proposition) => (0, 0, of_proposition(proposition)),
+            Kept::Outcome { proposition, has_order, number } => {
+                (1 + u8::from(has_order), number, of_proposition(proposition))
+            }
+            Kept::ClosedDay(day) => (3, day.0, 0),
+            Kept::Time { of, part } => (4 + of as u8, part, 0),
+        };
+        let key = u128::from(kind) << 96 | u128::from(number) << 80 | subject;
+
+        let is_shared = matches!(self, Kept::Time { of: Horizon::NoRoom, .. });
+        let owner = if is_shared { 0 } else { !xxh3_64(id.customer.0.as_bytes()) };
+        reader.share().key.slot(&id.tenant, &id.customer.0).digest(xxh3_64_with_seed(&key.to_le_bytes(), owner))
+    }
+
+    /// Returns the stored tag of the key.
+    fn find(self, reader: &impl StateReader, id: &ProfileId, now: Timestamp) -> Option<u16> {
+        reader.key(&id.tenant, self.kind(), self.digest(reader, id), now)
+    }
+}
+
+impl Horizon {
+    /// Returns the time whose parts `tag` finds, if any.
+    fn read(self, tag: impl Fn(Kept) -> Option<u16>) -> Option<Timestamp> {
+        let bits = |part| Some(i64::from(tag(Kept::Time { of: self, part })?) << (16 * part));
+        (0..TAGS_PER_TIME).map(bits).sum::<Option<i64>>().map(Timestamp)
+    }
+}
+
+impl KeptOutcomes {
+    /// Returns each proposition in `facts` that was shown, with its outcomes. O(facts · log).
+    fn of_shown(facts: &OfferFacts) -> Vec<(&PropositionFact, KeptOutcomes)> {
+        let mut types_by_proposition = BTreeMap::<PropositionId, [Vec<OutcomeKey>; 2]>::new();
+        for known in facts.outcomes().iter().filter(|known| known.is_named || known.shows_offer()) {
+            let Some(proposition) = known.proposition() else { continue };
+            let types = &mut types_by_proposition.entry(proposition).or_default()[usize::from(known.order.is_some())];
+            if known.is_named && known.outcome != IMPRESSION && !types.contains(&known.outcome) {
+                types.push(known.outcome);
+            }
+        }
+
+        let shown = facts.propositions().iter().filter_map(|proposition| {
+            // Only the first positive outcome of a proposition is evidence.
+            let is_evidence = proposition.evidence == Evidence::Impression;
+            let types = types_by_proposition.remove(&proposition.id())?;
+            Some((proposition, KeptOutcomes { is_evidence, types }))
+        });
+        shown.collect()
+    }
+
+    /// Returns what dropped profiles of `id` have done with a proposition; `None` if none of them has seen it.
+    pub fn find(reader: &impl StateReader, id: &ProfileId, proposition: PropositionId, now: Timestamp) -> Option<Self> {
+        let is_evidence = Kept::Impression(proposition).find(reader, id, now)? == 1;
+        let types = [false, true].map(|has_order| {
+            let tag = |number| Kept::Outcome { proposition, has_order, number }.find(reader, id, now);
+            (0..u16::MAX).map_while(tag).map(OutcomeKey).collect()
+        });
+        Some(KeptOutcomes { is_evidence, types })
+    }
+
+    /// Adds `proposition` to `facts` with its impression and these outcomes. Counts nothing.
+    pub(crate) fn restore(&self, facts: &mut OfferFacts, proposition: PropositionFact) {
+        let evidence = if self.is_evidence { Evidence::Impression } else { Evidence::Nothing };
+        facts.add_proposition(PropositionFact { is_joined: true, evidence, ..proposition });
+
+        let restored =
+            |outcome| OutcomeFact::new(proposition.shown, outcome, Some(proposition.id()), proposition.until);
+        facts.add_outcome(restored(IMPRESSION));
+
+        for (types, order) in self.types.iter().zip([None, Some(FORGOTTEN_ORDER)]) {
+            for kind in types {
+                let mut outcome = restored(*kind);
+                outcome.order = order;
+                facts.add_outcome(outcome);
+            }
+        }
+    }
+}
+
+impl Forgotten {
+    /// Returns the reason why [`KeptOutcomes::find`] cannot be trusted for a decision that was made for `id` at time `at`.
+    pub fn find(reader: &impl StateReader, id: &ProfileId, at: Timestamp, now: Timestamp) -> Option<Self> {
+        let is_before = |horizon: Horizon| horizon.read(|key| key.find(reader, id, now)).is_some_and(|time| at < time);
+        if is_before(Horizon::LinkEnd) {
+            return Some(Forgotten::LinkEnded);
+        }
+        (id.customer.is_visitor() && is_before(Horizon::NoRoom)).then_some(Forgotten::NoRoom)
+    }
+}
+
+/// Rounds the end of an outcome window up to the end of its bucket. For 90 days, buckets are 12 days long.
+fn bucket_end(from: Timestamp, until: Timestamp) -> Timestamp {
+    let length: i64 = 1 << (until.since_ms(from) / BUCKETS_MIN).max(DAY_MS).ilog2();
+    Timestamp(until.0.saturating_add(length - 1) & !(length - 1))
+}
+
+impl<L: StateReader> Draft<'_, L> {
+    fn keep(&mut self, id: &ProfileId, key: Kept, tag: u16, until: Timestamp) {
+        let entry = KeyEntry { digest: key.digest(self.reader(), id), tag, until };
+        self.writes.keys.push((id.tenant.clone(), key.kind(), entry));
+    }
+
+    /// Keeps what a dropped visitor has done with its propositions until their outcome windows end, and the end of its
+    /// last link. Without room, it moves the slot's horizon past them instead.
+    pub(crate) fn keep_outcomes(
+        &mut self,
+        id: &ProfileId,
+        facts: &OfferFacts,
+        link_end: Option<Timestamp>,
+        has_room: bool,
+    ) {
+        let shown = KeptOutcomes::of_shown(facts);
+
+        // Customers must not share a horizon with the ids that pages have claimed. New claims are refused instead.
+        if !has_room && id.customer.is_visitor() {
+            let after_decisions = shown.iter().map(|(proposition, _)| proposition.shown.at().plus_ms(1));
+            if let Some(time) = after_decisions.chain(link_end).max() {
+                self.advance(id, Horizon::NoRoom, time);
+            }
+            return;
+        }
+
+        for (proposition, outcomes) in shown {
+            self.keep_proposition(id, proposition, outcomes);
+        }
+        if let Some(time) = link_end {
+            self.advance(id, Horizon::LinkEnd, time);
+        }
+    }
+
+    fn keep_proposition(&mut self, id: &ProfileId, fact: &PropositionFact, kept: KeptOutcomes) {
+        let proposition = fact.id();
+        let until = bucket_end(fact.shown.at(), fact.until);
+        self.keep(id, Kept::Impression(proposition), kept.is_evidence.into(), until);
+
+        for (types, has_order) in kept.types.into_iter().zip([false, true]) {
+            for (outcome, number) in types.into_iter().zip(0..) {
+                self.keep(id, Kept::Outcome { proposition, has_order, number }, outcome.0, until);
+            }
+        }
+    }
+
+    /// Moves a horizon to `time`, unless it is later already.
+    fn advance(&mut self, id: &ProfileId, horizon: Horizon, time: Timestamp) {
+        // This command may have dropped another visitor of the slot.
+        let tag = |key: Kept| {
+            let digest = key.digest(self.reader(), id);
+            let written = self.writes.keys.iter().rfind(|(of, _, entry)| entry.digest == digest && *of == id.tenant);
+            written.map(|(_, _, entry)| entry.tag).or_else(|| key.find(self.reader(), id, self.now()))
+        };
+        if horizon.read(tag) >= Some(time) {
+            return;
+        }
+
+        let until = bucket_end(time, time.plus_ms(WINDOW_MAX_MS));
+        for part in 0..TAGS_PER_TIME {
+            self.keep(id, Kept::Time { of: horizon, part }, (time.0 >> (16 * part)) as u16, until);
+        }
+    }
+
+    /// Remembers that the visitor `id`, whose profile is being dropped, already counted for learning or an experiment
+    /// on `day`. Otherwise a caller could get its own visitor evicted, return with the same id, and count twice that
+    /// day. The record lasts through the following day.
+    pub(crate) fn close_day(&mut self, id: &ProfileId, day: Day) {
+        self.keep(id, Kept::ClosedDay(day), 0, Timestamp((i64::from(day.0) + 2) * DAY_MS));
+    }
+
+    /// Returns true if a decision of `day` may count for learning and experiments. The caller's address must be within
+    /// its limit, and [`Draft::close_day`] must not have been called for the day.
+    pub(crate) fn may_count(&self, id: &ProfileId, provenance: Provenance, day: Day) -> bool {
+        let is_closed = || Kept::ClosedDay(day).find(self.reader(), id, self.now()).is_some();
+        !(provenance.is_excess || provenance.trust.is_anonymous() && is_closed())
+    }
+}
