@@ -431,7 +431,8 @@ pub struct RespondRequest {
 impl RespondRequest {
     /// Returns the outcome's opt-out without its decision and without an implied impression; `None` if it has none.
     pub(crate) fn bare_opt_out(&self) -> Option<Box<Self>> {
-        self.opt_out.map(|_| Box::new(RespondRequest { proposition: None, withheld: true, ..self.clone() }))
+        self.opt_out
+            .map(|_| Box::new(RespondRequest { proposition: None, decided_at: None, withheld: true, ..self.clone() }))
     }
 
     /// Returns true for a result of [`RespondRequest::bare_opt_out`].

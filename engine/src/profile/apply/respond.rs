@@ -110,7 +110,9 @@ impl<L: StateReader> Draft<'_, L> {
             profile.interactions.get_or_insert_default().offers.withheld.push(fact);
         }
 
-        if respond.withheld || answer.repeat {
+        if respond.is_bare_opt_out {
+            logged.uncounted = Some(Uncounted::Ignored);
+        } else if respond.withheld || answer.repeat {
             logged.uncounted = Some(if respond.withheld { Uncounted::Holdout } else { Uncounted::Repeat });
         } else {
             logged.revenue = respond.revenue();

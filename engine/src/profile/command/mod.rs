@@ -556,6 +556,8 @@ pub struct Respond {
     pub opt_out: Option<OptOut>,
     /// True if the offer was withheld from a held-out customer. The outcome is recorded, but implies no impression.
     pub withheld: bool,
+    /// True for an opt-out whose decision was refused. It is `withheld` so that it counts nothing, but not by a holdout.
+    pub is_bare_opt_out: bool,
     /// The holdouts by which a merge decides `withheld` again; `None` for an order, and if the sender has left no doubt.
     pub holdouts: Option<Holdouts>,
     /// What a dropped visitor has done with the proposition, if that visitor's id was merged into this profile since.

@@ -139,6 +139,7 @@ pub fn plan_respond(
         counts,
         opt_out: request.opt_out,
         withheld: request.withheld,
+        is_bare_opt_out: false,
         holdouts,
         kept: None,
         metrics: MetricUpdates::default(),

@@ -410,7 +410,8 @@ choice! {
         /// A bot sent the outcome.
         Bot => "bot",
         /// The sender lacked the consent, the proof of identity or the share of a cap that the outcome needs. Or a refund
-        /// was for an order that no offer led to. Or the order was erased with its customer.
+        /// was for an order that no offer led to. Or the order was erased with its customer. Or an opt-out was
+        /// stored without its decision, which was refused.
         Ignored => "ignored",
         /// An order listed an offer whose decisions are not kept, and the profile knew of no contact with that offer.
         Unproven => "unproven",

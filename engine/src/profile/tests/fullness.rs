@@ -149,6 +149,7 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         counts: Vec::new(),
         opt_out: None,
         withheld: false,
+        is_bare_opt_out: false,
         holdouts: None,
         kept: None,
         order: None,

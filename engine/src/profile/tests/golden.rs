@@ -217,6 +217,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         counts: vec![global, own],
         opt_out: Some(OptOut::Category(CategoryKey(5))),
         withheld: false,
+        is_bare_opt_out: false,
         holdouts: None,
         kept: None,
         order: None,

@@ -204,6 +204,7 @@ impl Fixture {
             counts: vec![unit(sold.global, self.now)],
             opt_out: None,
             withheld: false,
+            is_bare_opt_out: false,
             holdouts: None,
             kept: None,
             order: None,

@@ -103,6 +103,7 @@ pub(crate) fn impression_of(ProfileId { tenant, customer }: ProfileId, key: u64)
         counts: Vec::new(),
         opt_out: None,
         withheld: false,
+        is_bare_opt_out: false,
         holdouts: None,
         kept: None,
         order: None,

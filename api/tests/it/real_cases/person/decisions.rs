@@ -80,6 +80,8 @@ async fn the_next_user_of_a_device_gets_no_outcome_of_an_earlier_decision_but_it
         shop.report("respond", with(click, json!({"outcome": "opt_out", "outcomeDetails": {"scope": "all"}}))).await;
         assert!(is_out(&shop, DEVICE).await);
         assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{is_signed_in}, {next}");
+        let not_counted = report(&shop).await["notCounted"].take();
+        assert!(not_counted["ignored"] == 1 && not_counted["holdout"].as_u64().unwrap_or(0) == 0, "{not_counted}");
 
         // A new decision belongs to the id's present user.
         delete(&shop, &format!("{}/opt-outs", person_of(&shop, DEVICE).await)).await;

@@ -150,6 +150,7 @@ fn responding(
         counts: units(now, false, 1_000),
         opt_out: None,
         withheld: false,
+        is_bare_opt_out: false,
         holdouts: None,
         kept: None,
         order: None,

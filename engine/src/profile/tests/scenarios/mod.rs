@@ -126,6 +126,7 @@ impl Fixture {
             counts,
             opt_out: None,
             withheld: false,
+            is_bare_opt_out: false,
             holdouts: None,
             kept: None,
             order: None,
