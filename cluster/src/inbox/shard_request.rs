@@ -234,7 +234,7 @@ pub(crate) struct RecordRequest {
     pub(crate) kept: Option<KeptAnswer>,
 }
 
-/// What the dropped profiles of an id have done with a proposition: `None` for nothing, or the reason why that is unknown.
+/// The outcomes that an id's dropped profiles have had for a proposition; `None` if it was not shown. The error says why they are unknown.
 pub(crate) type KeptAnswer = Result<Option<KeptOutcomes>, Forgotten>;
 
 /// An outcome or event of a customer.

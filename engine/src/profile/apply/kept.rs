@@ -1,4 +1,4 @@
-//! What a dropped visitor leaves in the key tables, so that each outcome of its decisions still counts exactly once.
+//! Keeps a dropped visitor's outcomes in the key tables, so that each outcome that names a decision still counts exactly once.
 //!
 //! The keys lie in the slot of the visitor's id. After a sign-in, the customer's shard must ask that slot for them.
 //! Without room for the keys, the slot keeps one time instead, and refuses the outcomes of earlier decisions.
@@ -28,7 +28,7 @@ const TAGS_PER_TIME: u16 = 3;
 /// Takes the place of an order's hash in a restored outcome. The order's own facts recognize its repeats and refunds.
 const FORGOTTEN_ORDER: NonZeroU64 = NonZeroU64::MAX;
 
-/// What a dropped visitor has done with a proposition that was shown.
+/// The outcomes that a dropped visitor has had for one proposition that was shown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct KeptOutcomes {
     /// True if learning has counted the impression, and may still count its success.

@@ -560,7 +560,7 @@ pub struct Respond {
     pub is_bare_opt_out: bool,
     /// The holdouts by which a merge decides `withheld` again; `None` for an order, and if the sender has left no doubt.
     pub holdouts: Option<Holdouts>,
-    /// What a dropped visitor has done with the proposition, if that visitor's id was merged into this profile since.
+    /// The earlier outcomes of the proposition in a dropped visitor's profile, if that visitor's id was merged into this profile since.
     pub kept: Option<Box<KeptOutcomes>>,
     /// The changes to behavioral metrics, for the outcome and for the impression that it may imply.
     pub metrics: MetricUpdates,
