@@ -6,10 +6,8 @@ use proffer_cluster::requests::RespondRequest;
 use proffer_engine::decide::analysis::reach::places;
 use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
 use proffer_engine::model::Status;
-use proffer_engine::profile::ledger::offer_facts::PropositionFact;
-use proffer_engine::profile::packed::fact_list::FactList;
+use proffer_engine::profile::ledger::offer_facts::OfferFacts;
 use proffer_engine::profile::records::Dimensions;
-use proffer_engine::profile::state::Exposure;
 use proffer_engine::snapshot::Snapshot;
 
 use crate::sites::visit::Visit;
@@ -47,12 +45,16 @@ impl Reach<'_> {
     }
 
     /// Returns the channel of the offer's latest proposition that a page of the site may join.
-    pub(super) fn latest_channel(&self, propositions: &FactList<PropositionFact>) -> Option<ChannelKey> {
-        let fits = |shown: &Exposure| {
-            let is_open = |place: &Dimensions| [place.channel, ChannelKey::NONE].contains(&shown.channel);
-            self.places.iter().any(|place| place.offer == shown.offer && is_open(place))
+    pub(super) fn latest_channel(&self, facts: &OfferFacts) -> Option<ChannelKey> {
+        let fits = |&(offer, channel): &(OfferKey, ChannelKey)| {
+            let is_open = |place: &Dimensions| [place.channel, ChannelKey::NONE].contains(&channel);
+            self.places.iter().any(|place| place.offer == offer && is_open(place))
         };
-        propositions.iter().map(|proposition| proposition.shown).rfind(fits).map(|shown| shown.channel)
+
+        let dropped =
+            facts.contacts().iter().filter(|known| known.was_proposed).map(|known| (known.offer, known.channel));
+        let stored = facts.propositions().iter().map(|known| (known.shown.offer, known.shown.channel));
+        dropped.chain(stored).rfind(fits).map(|(_, channel)| channel)
     }
 
     /// Removes the creative, placement and channel that the site cannot serve. An outcome without a channel gets that of its

@@ -5881,6 +5881,7 @@ class Export(TypedDict):
     contactCounts: list[Count]
     customerId: str
     decisions: list[Decision]
+    earlierContacts: list[At]
     earlierExposures: Earlier | None
     events: list[ExportedEvent]
     experiments: list[ExportedExperiment]

@@ -4532,6 +4532,7 @@ export interface components {
             contactCounts: components["schemas"]["Count"][];
             customerId: string;
             decisions: components["schemas"]["Decision"][];
+            earlierContacts: components["schemas"]["At"][];
             earlierExposures: components["schemas"]["Earlier"] | null;
             events: components["schemas"]["ExportedEvent"][];
             experiments: components["schemas"]["ExportedExperiment"][];

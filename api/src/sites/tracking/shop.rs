@@ -316,7 +316,7 @@ impl Sender<'_> {
 
         // A page's mention without a decision would only use up its sender's share, and the order's key.
         let reach = page.reach(request.offer);
-        let proposed = reach.latest_channel(history.offers.propositions());
+        let proposed = reach.latest_channel(&history.offers);
         if !is_promoted && proposed.is_none() && !history.has_ghost(request.offer) {
             return Ok(());
         }

@@ -11,7 +11,7 @@ mod history;
 mod importing;
 mod moving;
 mod orders;
-mod person;
+pub mod person;
 mod phases;
 mod places;
 mod profiles;

@@ -270,6 +270,48 @@ async fn a_cap_still_counts_once_when_there_is_no_room_for_the_keys_of_outcomes(
 }
 
 #[tokio::test(start_paused = true)]
+async fn without_room_for_outcomes_a_claimed_id_gets_no_offer_and_a_visitors_late_click_is_logged_as_ignored() {
+    let shop = Shop::open(json!([]), json!({"trustClaimedIds": true})).await;
+    let claimed = shop.hero(json!({"customer": "eve"})).await;
+    shop.report(&claimed["token"], "impression").await;
+    let offer = visit(&shop, "v").await;
+
+    shop.set_quotas(json!({"visitorOutcomes": 0, "visitors": 2})).await;
+    for number in 0..20 {
+        shop.node.clock.advance(Duration::from_millis(1));
+        assert_eq!(name(&visit(&shop, number).await), "Bike");
+    }
+    assert!(!exists(&shop, "eve").await && !exists(&shop, "visitor:web:v").await);
+    assert_eq!(shop.ask(&[], json!({"customer": "fay"})).await.headers["proffer-degraded"], "room");
+
+    shop.report(&offer["token"], "click").await;
+    shop.set_quotas(json!({"visitorOutcomes": 1_000_000})).await;
+    shop.report(&claimed["token"], "click").await;
+
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    let row = shop.node.ok("GET", "/api/v1/reports", "").await["items"][0].take();
+    assert_eq!([&row["impressions"], &row["clicks"], &row["notCounted"]["ignored"]], [22, 1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_visitors_orders_take_the_same_room_after_its_expiry_and_a_full_table_refuses_only_orders() {
+    let shop = open(json!([]), json!({})).await;
+    let order =
+        |id| json!({"customerId": "visitor:23:v", "type": "Paid", "orderId": id, "value": 5, "idempotencyKey": id});
+    shop.node.ok("POST", "/api/v1/events", &order("1").to_string()).await;
+    let bytes = used(&shop, "visitorOrderBytes").await;
+
+    pass_days(&shop, 31).await;
+    assert_eq!([used(&shop, "visitors").await, used(&shop, "visitorOrderBytes").await], [0, bytes]);
+
+    shop.set_quotas(json!({"visitorOrderBytes": bytes})).await;
+    assert_eq!(shop.node.call("POST", "/api/v1/events", &order("2").to_string()).await.status, 409);
+    assert_eq!(opt_out(&shop, "v").await, 200);
+    let refund = with(order("1"), &json!({"refundId": "r", "value": -1, "idempotencyKey": "refund"}));
+    shop.node.ok("POST", "/api/v1/events", &refund.to_string()).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn with_low_memory_only_a_stored_visitor_can_opt_out() {
     let shop = open(json!([]), json!({})).await;
     shop.node.ok("PUT", "/api/v1/profiles/visitor:23:stored", r#"{"segments": ["a"]}"#).await;

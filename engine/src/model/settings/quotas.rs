@@ -29,8 +29,8 @@ record! {
         pub visitor_bytes: u64 => "visitorBytes" = 8 << 30,
         /// The maximum bytes of the orders of visitors. Orders stay when their visitor expires or is evicted.
         pub visitor_order_bytes: u64 => "visitorOrderBytes" = 8 << 30,
-        /// The maximum number of impressions and outcomes that are kept after their visitor has expired or was evicted.
-        pub visitor_outcomes: u64 => "visitorOutcomes" = 250_000_000,
+        /// The maximum number of 9-byte entries that keep impressions and outcomes after their visitor has expired or was evicted.
+        pub visitor_outcomes: u64 => "visitorOutcomes" = 1_000_000_000,
         /// The maximum number of visitors with opt-outs.
         pub visitor_opt_outs: u64 => "visitorOptOuts" = 25_000_000,
         /// The maximum number of erased visitors who are listed so that a restore can erase them again.

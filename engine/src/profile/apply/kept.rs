@@ -1,6 +1,7 @@
 //! Keeps a dropped visitor's outcomes in the key tables, so that each outcome that names a decision still counts exactly once.
 //!
 //! The keys lie in the slot of the visitor's id. After a sign-in, the customer's shard must ask that slot for them.
+//! Outcomes that name no decision need only the visitor's [contacts](Contact). Their keys are numbered, so a profile can take them all back.
 //! Without room for the keys, the slot keeps one time instead, and refuses the outcomes of earlier decisions.
 
 use std::collections::BTreeMap;
@@ -11,20 +12,19 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::OutcomeKey;
-use crate::limits::OUTCOME_WINDOW_DAYS_MAX;
 use crate::profile::apply::draft::Draft;
+use crate::profile::apply::erasures::was_erased_since;
+use crate::profile::ledger::contact::Contact;
 use crate::profile::ledger::offer_facts::{Evidence, OfferFacts, OutcomeFact, PropositionFact, PropositionId};
+use crate::profile::state::Profile;
+use crate::profile::state::merges::last_outcome_time;
 use crate::profile::store::access::{ProfileId, StateReader};
-use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::store::key_table::{KeyEntry, KeyKind, bucket_end};
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::time::{DAY_MS, Day, Timestamp};
 
-/// The longest time for which a decision can have outcomes.
-const WINDOW_MAX_MS: i64 = OUTCOME_WINDOW_DAYS_MAX as i64 * DAY_MS;
-/// Bounds the rounding of expiry times: a key is kept at most 1/`BUCKETS_MIN` longer than its outcome window.
+/// Bounds the rounding of expiry times: a key is kept at most 1/`BUCKETS_MIN` longer than its facts would have been.
 const BUCKETS_MIN: i64 = 4;
-/// The number of 16-bit tags that hold a time in milliseconds.
-const TAGS_PER_TIME: u16 = 3;
 /// Takes the place of an order's hash in a restored outcome. The order's own facts recognize its repeats and refunds.
 const FORGOTTEN_ORDER: NonZeroU64 = NonZeroU64::MAX;
 
@@ -43,24 +43,26 @@ pub enum Forgotten {
     /// The decision has stayed with a person whom the device no longer leads to.
     #[error(
         "this decision is from before a sign-out or from an earlier user of the device, so nothing was recorded; send \
-         the outcome with the id of the customer who has the decision, or else without the recommendationId"
+         the outcome with the id of the customer who has the decision, and without the recommendationId if that is refused"
     )]
     LinkEnded,
     /// A visitor was dropped while there was no room for its outcomes.
     #[error(
         "this outcome may have counted already, so nothing was recorded: visitors were evicted or expired while the \
-         quota visitorOutcomes was full or memory was short; send it without the recommendationId if it is new"
+         quota visitorOutcomes was full or memory was short; ask an operator to raise that quota or to add memory"
     )]
     NoRoom,
 }
 
-/// A time before which the outcomes of a device's decisions are refused.
-#[derive(Clone, Copy)]
-enum Horizon {
-    /// The end of the id's last link.
+/// A number that is stored in the tags of several keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wide {
+    /// The end of the id's last link. The outcomes of earlier decisions are refused.
     LinkEnd,
-    /// Just after the last decision whose outcomes had no room. All `visitor:` ids of a slot share it.
+    /// The time just after the last decision whose outcomes had no room. All `visitor:` ids of a slot share it.
     NoRoom,
+    /// The [`Contact::to_bits`] of the id's contact with this index. The first missing one, or 0, ends the list.
+    Contact(u32),
 }
 
 /// The things that a dropped visitor leaves in the key tables. Each has a tag.
@@ -72,8 +74,8 @@ enum Kept {
     Outcome { proposition: PropositionId, has_order: bool, number: u16 },
     /// The visitor has counted for learning or an experiment on this day.
     ClosedDay(Day),
-    /// The tag holds 16 bits of a time. Part 0 has the lowest ones.
-    Time { of: Horizon, part: u16 },
+    /// The tag holds 16 bits of a number. Part 0 has the lowest ones.
+    Part { of: Wide, part: u16 },
 }
 
 impl Kept {
@@ -90,11 +92,13 @@ impl Kept {
                 (1 + u8::from(has_order), number, of_proposition(proposition))
             }
             Kept::ClosedDay(day) => (3, day.0, 0),
-            Kept::Time { of, part } => (4 + of as u8, part, 0),
+            Kept::Part { of: Wide::LinkEnd, part } => (4, part, 0),
+            Kept::Part { of: Wide::NoRoom, part } => (5, part, 0),
+            Kept::Part { of: Wide::Contact(index), part } => (6, part, index.into()),
         };
         let key = u128::from(kind) << 96 | u128::from(number) << 80 | subject;
 
-        let is_shared = matches!(self, Kept::Time { of: Horizon::NoRoom, .. });
+        let is_shared = matches!(self, Kept::Part { of: Wide::NoRoom, .. });
         let owner = if is_shared { 0 } else { !xxh3_64(id.customer.0.as_bytes()) };
         reader.share().key.slot(&id.tenant, &id.customer.0).digest(xxh3_64_with_seed(&key.to_le_bytes(), owner))
     }
@@ -105,11 +109,16 @@ impl Kept {
     }
 }
 
-impl Horizon {
-    /// Returns the time whose parts `tag` finds, if any.
-    fn read(self, tag: impl Fn(Kept) -> Option<u16>) -> Option<Timestamp> {
-        let bits = |part| Some(i64::from(tag(Kept::Time { of: self, part })?) << (16 * part));
-        (0..TAGS_PER_TIME).map(bits).sum::<Option<i64>>().map(Timestamp)
+impl Wide {
+    /// Returns the keys of the number, each with the position of its bits.
+    fn parts(self) -> impl Iterator<Item = (Kept, u16)> {
+        let count = if matches!(self, Wide::Contact(_)) { 7 } else { 3 };
+        (0..count).map(move |part| (Kept::Part { of: self, part }, 16 * part))
+    }
+
+    /// Returns the number whose parts `tag` finds, if any.
+    fn read(self, tag: impl Fn(Kept) -> Option<u16>) -> Option<u128> {
+        self.parts().map(|(key, shift)| Some(u128::from(tag(key)?) << shift)).sum()
     }
 }
 
@@ -166,18 +175,12 @@ impl KeptOutcomes {
 impl Forgotten {
     /// Returns the reason why [`KeptOutcomes::find`] cannot be trusted for a decision that was made for `id` at time `at`.
     pub fn find(reader: &impl StateReader, id: &ProfileId, at: Timestamp, now: Timestamp) -> Option<Self> {
-        let is_before = |horizon: Horizon| horizon.read(|key| key.find(reader, id, now)).is_some_and(|time| at < time);
-        if is_before(Horizon::LinkEnd) {
+        let is_before = |time: Wide| time.read(|key| key.find(reader, id, now)).is_some_and(|ms| at.0 < ms as i64);
+        if is_before(Wide::LinkEnd) {
             return Some(Forgotten::LinkEnded);
         }
-        (id.customer.is_visitor() && is_before(Horizon::NoRoom)).then_some(Forgotten::NoRoom)
+        (id.customer.is_visitor() && is_before(Wide::NoRoom)).then_some(Forgotten::NoRoom)
     }
-}
-
-/// Rounds the end of an outcome window up to the end of its bucket. For 90 days, buckets are 12 days long.
-fn bucket_end(from: Timestamp, until: Timestamp) -> Timestamp {
-    let length: i64 = 1 << (until.since_ms(from) / BUCKETS_MIN).max(DAY_MS).ilog2();
-    Timestamp(until.0.saturating_add(length - 1) & !(length - 1))
 }
 
 impl<L: StateReader> Draft<'_, L> {
@@ -201,7 +204,7 @@ impl<L: StateReader> Draft<'_, L> {
         if !has_room && id.customer.is_visitor() {
             let after_decisions = shown.iter().map(|(proposition, _)| proposition.shown.at().plus_ms(1));
             if let Some(time) = after_decisions.chain(link_end).max() {
-                self.advance(id, Horizon::NoRoom, time);
+                self.advance(id, Wide::NoRoom, time);
             }
             return;
         }
@@ -209,14 +212,15 @@ impl<L: StateReader> Draft<'_, L> {
         for (proposition, outcomes) in shown {
             self.keep_proposition(id, proposition, outcomes);
         }
+        self.keep_contacts(id, facts);
         if let Some(time) = link_end {
-            self.advance(id, Horizon::LinkEnd, time);
+            self.advance(id, Wide::LinkEnd, time);
         }
     }
 
     fn keep_proposition(&mut self, id: &ProfileId, fact: &PropositionFact, kept: KeptOutcomes) {
         let proposition = fact.id();
-        let until = bucket_end(fact.shown.at(), fact.until);
+        let until = bucket_end(fact.until, fact.shown.at(), BUCKETS_MIN);
         self.keep(id, Kept::Impression(proposition), kept.is_evidence.into(), until);
 
         for (types, has_order) in kept.types.into_iter().zip([false, true]) {
@@ -227,20 +231,63 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Moves a horizon to `time`, unless it is later already.
-    fn advance(&mut self, id: &ProfileId, horizon: Horizon, time: Timestamp) {
+    fn advance(&mut self, id: &ProfileId, horizon: Wide, time: Timestamp) {
         // This command may have dropped another visitor of the slot.
         let tag = |key: Kept| {
             let digest = key.digest(self.reader(), id);
             let written = self.writes.keys.iter().rfind(|(of, _, entry)| entry.digest == digest && *of == id.tenant);
             written.map(|(_, _, entry)| entry.tag).or_else(|| key.find(self.reader(), id, self.now()))
         };
-        if horizon.read(tag) >= Some(time) {
+        if horizon.read(tag).is_none_or(|ms| (ms as i64) < time.0) {
+            self.keep_wide(id, horizon, time.0 as u128, bucket_end(last_outcome_time(time), time, BUCKETS_MIN));
+        }
+    }
+
+    fn keep_wide(&mut self, id: &ProfileId, number: Wide, value: u128, until: Timestamp) {
+        for (key, shift) in number.parts() {
+            self.keep(id, key, (value >> shift) as u16, until);
+        }
+    }
+
+    /// Stores the contacts of `facts`, together with those that earlier drops of the visitor have left.
+    fn keep_contacts(&mut self, id: &ProfileId, facts: &OfferFacts) {
+        if facts.as_contacts().next().is_none() {
             return;
         }
 
-        let until = bucket_end(time, time.plus_ms(WINDOW_MAX_MS));
-        for part in 0..TAGS_PER_TIME {
-            self.keep(id, Kept::Time { of: horizon, part }, (time.0 >> (16 * part)) as u16, until);
+        let contacts = Contact::combine(self.take_contacts(id).into_iter().chain(facts.as_contacts()));
+        // The keys expire together, because a missing one ends the list.
+        let Some(last) = contacts.iter().max_by_key(|contact| contact.end) else { return };
+        let until = bucket_end(last.expiry(), last.since, BUCKETS_MIN);
+        for (contact, index) in contacts.iter().zip(0..) {
+            self.keep_wide(id, Wide::Contact(index), contact.to_bits(), until);
+        }
+    }
+
+    /// Removes the contacts that dropped profiles of `id` have left, and returns those that have not expired.
+    pub(crate) fn take_contacts(&mut self, id: &ProfileId) -> Vec<Contact> {
+        let now = self.now();
+        let read = |index| Contact::from_bits(Wide::Contact(index).read(|key| key.find(self.reader(), id, now))?);
+        let mut contacts: Vec<Contact> = (0..u32::MAX).map_while(read).collect();
+
+        // A key that is written again keeps its later expiry, so this needs no room.
+        for (_, index) in contacts.iter().zip(0..) {
+            self.keep_wide(id, Wide::Contact(index), 0, now);
+        }
+
+        // A restored backup can have the keys of an id that was erased since.
+        let reader = self.reader();
+        let digest = || reader.share().key.digest(&id.tenant, &id.customer.0);
+        contacts
+            .retain(|contact| now < contact.expiry() && !was_erased_since(reader, &id.tenant, digest(), contact.since));
+        contacts
+    }
+
+    /// Moves the contacts that dropped profiles of `id` have left into its present `profile`.
+    pub(crate) fn restore_contacts(&mut self, id: &ProfileId, profile: &mut Profile) {
+        let contacts = self.take_contacts(id);
+        if !contacts.is_empty() {
+            profile.interactions.get_or_insert_default().offers.add_contacts(contacts.into_iter());
         }
     }
 

@@ -180,10 +180,7 @@ pub enum Refusal {
     )]
     TooManyCodes,
     /// A web page has claimed an order for an offer that no decision has proposed.
-    #[error(
-        "the offer was not proposed to this person, or not since the visitor expired or was evicted; report the \
-         outcome from a server with an API key"
-    )]
+    #[error("the offer was not proposed to this person; report the outcome from a server with an API key")]
     NotProposed,
     /// A web page has reported an impression for which no unit of a global cap is reserved.
     #[error(

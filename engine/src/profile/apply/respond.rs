@@ -58,6 +58,10 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
 
+        if respond.proposition.is_none() && respond.outcome != IMPRESSION {
+            self.restore_contacts(&id, &mut profile);
+        }
+
         let responded = match respond.order.as_deref() {
             Some(order) => self.record_order(&id, &mut profile, respond, order)?,
             None if respond.opt_out.is_some() && !self.has_room(&profile, Write::Reversal) => {
@@ -192,34 +196,34 @@ impl<L: StateReader> Draft<'_, L> {
             respond.outcome == IMPRESSION || named_outcomes(profile, respond).any(|known| known.outcome == IMPRESSION);
         let fact = if is_shown { respond.fact(self.origin(), at) } else { respond.implying_fact(self.origin(), at) };
 
+        let was_proposed = profile.offer_facts().dropped_propositions(&fact).next().is_some();
         let joined = self.add_outcome(id, profile, fact, answer);
         if let Some(reservations) = reservations {
-            self.check_proof(respond, &joined, &reservations, answer.repeat)?;
+            let was_proposed = was_proposed || joined.proposition.is_some();
+            if respond.order.is_some() && !was_proposed && !answer.repeat {
+                return Err(Refusal::NotProposed);
+            }
+            self.check_reserved(respond, (&joined, was_proposed), &reservations)?;
         }
 
         self.learn(id, profile, respond, is_first);
         Ok(joined)
     }
 
-    /// A page's order needs a proposition. Its impression needs a reservation of each strict global cap. A soft cap
-    /// reserves nothing, so the sender's share bounds a reported impression, and an implied one needs a proposition.
-    fn check_proof(
+    /// A page's impression needs a reservation of each strict global cap. A soft cap reserves nothing, so the sender's
+    /// share bounds a reported impression, and an implied one needs a proposition.
+    fn check_reserved(
         &self,
         respond: &Respond,
-        joined: &Joined,
+        (joined, was_proposed): (&Joined, bool),
         reservations: &[Reservation],
-        is_repeat: bool,
     ) -> Result<(), Refusal> {
-        if respond.order.is_some() && joined.proposition.is_none() && !is_repeat {
-            return Err(Refusal::NotProposed);
-        }
-
         let is_reported = respond.outcome == IMPRESSION && joined.confirmed.is_none();
         let lacks_unit = |unit: &CapTake| {
             let TakeAccount::Global { account, .. } = unit.account else { return false };
             let is_own = |held: &Reservation| Some((held.decision, held.rank)) == joined.proposition;
             match self.reader().account(account).is_some_and(|held| held.left().is_some()) {
-                true => joined.has_implied && joined.proposition.is_none(),
+                true => joined.has_implied && !was_proposed,
                 false => !reservations.iter().any(|held| held.cap == unit.cap && is_own(held)),
             }
         };

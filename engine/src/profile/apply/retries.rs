@@ -17,12 +17,12 @@ use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
 use crate::profile::state::merges::Away;
 use crate::profile::store::access::{ProfileId, StateReader};
-use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::store::key_table::{KeyEntry, KeyKind, bucket_end};
 use crate::profile::store::shard::ShardState;
 use crate::time::Timestamp;
 
 const FLAG_BITS: u32 = 4;
-/// Bounds the rounding of expiry times: a key is kept at most 1/`BUCKETS_MIN` longer than requested.
+/// Bounds the rounding of expiry times: a key is kept at most 1/`BUCKETS_MIN` longer than requested. For a day, buckets are 70 minutes long.
 const BUCKETS_MIN: i64 = 16;
 /// The tag of a forwarded key that no slot has an answer for.
 const NO_SLOT: u16 = u16::MAX;
@@ -90,12 +90,6 @@ fn body_bits(call: &Idempotency) -> u16 {
     (call.body as u16) << FLAG_BITS
 }
 
-/// Rounds an expiry up to the end of its bucket. For a day, buckets are 70 minutes long.
-fn bucket_end(until: Timestamp, now: Timestamp) -> Timestamp {
-    let length: i64 = 1 << (until.since_ms(now) / BUCKETS_MIN).max(1).ilog2();
-    Timestamp(until.0.saturating_add(length - 1) & !(length - 1))
-}
-
 impl<L: StateReader> Draft<'_, L> {
     fn slot_of(&self, tenant: &TenantId, customer: &CustomerId) -> Slot {
         self.reader().share().key.slot(tenant, &customer.0)
@@ -150,7 +144,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         // A retry must need no room.
         if self.find_key(&id.tenant, call.kind, digest).map(slot_in) != Some(slot) {
-            let until = bucket_end(call.idempotency.until, self.now());
+            let until = bucket_end(call.idempotency.until, self.now(), BUCKETS_MIN);
             self.keep_key(&id.tenant, call.kind, KeyEntry { digest, tag, until });
         }
     }
@@ -171,7 +165,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Notes that the alias `id` has lifted its own opt-outs for a forwarded opt-in.
     pub(crate) fn complete_opt_in(&mut self, id: &ProfileId, call: &Idempotency) {
         if let Some(tag) = self.incomplete_opt_in(id, call) {
-            let until = bucket_end(call.until, self.now());
+            let until = bucket_end(call.until, self.now(), BUCKETS_MIN);
             let entry = KeyEntry { digest: self.forward_digest(id, call), tag: tag | COMPLETED, until };
             self.keep_key(&id.tenant, KeyKind::Event, entry);
         }
@@ -191,7 +185,7 @@ impl<L: StateReader> Draft<'_, L> {
         let entry = KeyEntry {
             digest: call.digest(&id.customer, self.slot_of(&id.tenant, &id.customer)),
             tag: body_bits(call) | flags,
-            until: bucket_end(call.until, self.now()),
+            until: bucket_end(call.until, self.now(), BUCKETS_MIN),
         };
         self.keep_key(&id.tenant, kind, entry);
     }

@@ -224,6 +224,8 @@ impl Allowance<'_> {
             return Err(Refusal::QuotaExceeded(SiteOutcomeKeys));
         }
         after[SiteOutcomeKeys] = before[SiteOutcomeKeys];
+        // Only a drop adds to this table. Other writes clear its entries.
+        after[VisitorOutcomes] = before[VisitorOutcomes];
         for (id, profile) in &writes.profiles {
             after.replace(&id.customer.0, reader.profile(id).as_deref(), profile);
             if !has_key {

@@ -10,6 +10,7 @@ use crate::keys::{ChannelKey, OfferKey};
 use crate::profile::ledger::offer_facts::{OfferFacts, OutcomeFact, PropositionFact, PropositionId};
 use crate::profile::packed::impressions::Impressions;
 use crate::profile::state::Exposure;
+use crate::time::Timestamp;
 
 /// The attribution of one outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +35,11 @@ pub(crate) fn attribute(facts: &OfferFacts, offer: OfferKey, history: &Impressio
     });
 
     let mut work = Attribution { facts, offer, links: links.collect(), shown: BTreeSet::new() };
+    // An impression without a proposition covers all outcomes without one, even earlier ones.
+    if facts.contacts_by(offer, Timestamp::FOREVER).any(|contact| contact.was_shown && !contact.was_proposed) {
+        work.shown.insert(None);
+    }
+
     work.supersede();
     work.join();
     work.imply(history);
@@ -172,12 +178,27 @@ impl<'a> Attribution<'a> {
             let candidates =
                 by_channel.entry(channel).or_insert_with(|| Candidates::new(self.facts, self.offer, channel));
 
-            let proposition = choose(candidates, outcome, &self.shown);
+            let chosen = choose(candidates, outcome, &self.shown);
+
+            // A reaction prefers a shown proposition, even one that was dropped with a visitor. A later view of that one is unlinked.
+            let prefers_dropped = outcome.outcome != IMPRESSION
+                && !self.shown.contains(&chosen)
+                && self
+                    .facts
+                    .dropped_propositions(outcome)
+                    .any(|contact| contact.was_shown || self.shown.contains(&None));
+            let proposition = chosen.filter(|_| !prefers_dropped);
             self.links[place].proposition = proposition;
             if outcome.outcome == IMPRESSION {
                 self.shown.insert(proposition);
             }
         }
+    }
+
+    /// Returns true if the offer had a live impression before an `outcome`, in this profile or in a dropped one.
+    fn was_shown_before(&self, outcome: &OutcomeFact, history: &Impressions) -> bool {
+        history.of_offer(self.offer).any(|seen| !seen.is_imported() && seen.at() < outcome.shown.at())
+            || self.facts.contacts_by(self.offer, outcome.shown.at()).any(|contact| contact.was_shown)
     }
 
     /// One outcome of each proposition without a reported impression implies one. So does one of the outcomes without a
@@ -187,9 +208,7 @@ impl<'a> Attribution<'a> {
         let mut places: Vec<usize> = (0..self.links.len()).filter(|place| can_imply(&self.links[*place])).collect();
 
         let first_unlinked = places.iter().map(|place| &self.links[*place]).find(|link| link.proposition.is_none());
-        if let Some(at) = first_unlinked.map(|link| self.outcome(link).shown.at())
-            && history.of_offer(self.offer).any(|seen| !seen.is_imported() && seen.at() < at)
-        {
+        if first_unlinked.is_some_and(|link| self.was_shown_before(self.outcome(link), history)) {
             self.shown.insert(None);
         }
 

@@ -18,6 +18,7 @@ use crate::keys::{CapKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey}
 use crate::limits::UNJOINED_PROPOSITIONS_PER_PROFILE;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, DecisionId, Holdouts, TakeAccount};
+use crate::profile::ledger::contact::Contact;
 use crate::profile::packed::fact_list::{Fact, FactList, Marks, Summary};
 use crate::profile::packed::runs;
 use crate::profile::records::{Dimensions, Inherited, Origin, Uncounted};
@@ -143,6 +144,7 @@ pub struct OfferFacts {
     pub(crate) outcomes: FactList<OutcomeFact>,
     /// The withheld outcomes that count if a merge shows that the customer had met their offer.
     pub(crate) withheld: FactList<OutcomeFact>,
+    contacts: FactList<Contact>,
 }
 
 impl Fact for PropositionFact {
@@ -291,8 +293,12 @@ impl OutcomeFact {
 }
 
 impl OfferFacts {
-    pub(crate) const EMPTY: OfferFacts =
-        OfferFacts { propositions: FactList::EMPTY, outcomes: FactList::EMPTY, withheld: FactList::EMPTY };
+    pub(crate) const EMPTY: OfferFacts = OfferFacts {
+        propositions: FactList::EMPTY,
+        outcomes: FactList::EMPTY,
+        withheld: FactList::EMPTY,
+        contacts: FactList::EMPTY,
+    };
 
     /// Returns the propositions, oldest first.
     pub fn propositions(&self) -> &FactList<PropositionFact> {
@@ -302,6 +308,16 @@ impl OfferFacts {
     /// Returns the outcomes, oldest first.
     pub fn outcomes(&self) -> &FactList<OutcomeFact> {
         &self.outcomes
+    }
+
+    /// Returns the summaries of the facts that were dropped with a visitor.
+    pub fn contacts(&self) -> &FactList<Contact> {
+        &self.contacts
+    }
+
+    /// Adds contacts, and combines them with those of the same offer and channel.
+    pub(crate) fn add_contacts(&mut self, contacts: impl Iterator<Item = Contact>) {
+        self.contacts = Contact::combine(self.contacts.iter().copied().chain(contacts)).into();
     }
 
     /// Returns the outcomes, and then the withheld outcomes.
@@ -431,6 +447,7 @@ impl OfferFacts {
         });
 
         self.withheld.extend(other.withheld.iter().cloned());
+        self.add_contacts(other.contacts.iter().copied());
         self.propositions.rewrite(|list| {
             list.extend(other.propositions.iter());
             list.sort_dyn_by_key(PropositionFact::moment);
@@ -449,8 +466,8 @@ impl OfferFacts {
         });
     }
 
-    fn summaries(&self) -> [Summary; 3] {
-        [self.propositions.summary(), self.outcomes.summary(), self.withheld.summary()]
+    fn summaries(&self) -> [Summary; 4] {
+        [self.propositions.summary(), self.outcomes.summary(), self.withheld.summary(), self.contacts.summary()]
     }
 
     /// Returns the time at which the next fact expires; `None` if there are no facts. O(1).
@@ -465,6 +482,7 @@ impl OfferFacts {
         let mut gone = self.drop_propositions(|proposition| proposition.until <= now);
         gone.extend(self.outcomes.extract(|outcome| outcome.rank == 0 && outcome.until <= now));
         gone.extend(self.withheld.extract(|outcome| outcome.until <= now));
+        self.contacts.extract(|contact| contact.expiry() <= now);
         Some(gone)
     }
 
@@ -520,7 +538,8 @@ impl Encode for OfferFacts {
         };
         runs::encode(self.propositions.len(), self.propositions.iter(), split, encoder)?;
         self.outcomes.encode(encoder)?;
-        self.withheld.encode(encoder)
+        self.withheld.encode(encoder)?;
+        self.contacts.encode(encoder)
     }
 }
 
@@ -534,7 +553,8 @@ impl<C> Decode<C> for OfferFacts {
             PropositionFact { decision, rank, shown, until, pending_seconds, sequence, is_joined, evidence }
         };
         let propositions = runs::decode(join, decoder)?.into();
-        Ok(OfferFacts { propositions, outcomes: Decode::decode(decoder)?, withheld: Decode::decode(decoder)? })
+        let (outcomes, withheld, contacts) = Decode::decode(decoder)?;
+        Ok(OfferFacts { propositions, outcomes, withheld, contacts })
     }
 }
 bincode::impl_borrow_decode!(OfferFacts);

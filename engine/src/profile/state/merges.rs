@@ -532,7 +532,7 @@ impl Profile {
 }
 
 /// Returns the time from which a decision that was made at `decided_at` gets no outcomes, whatever the settings.
-fn last_outcome_time(decided_at: Timestamp) -> Timestamp {
+pub(crate) fn last_outcome_time(decided_at: Timestamp) -> Timestamp {
     decided_at.plus_ms(i64::from(OUTCOME_WINDOW_DAYS_MAX) * DAY_MS)
 }
 

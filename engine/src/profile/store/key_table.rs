@@ -65,6 +65,13 @@ pub struct KeyEntry {
     pub until: Timestamp,
 }
 
+/// Rounds an expiry up to the end of its bucket, by at most 1/`buckets` of the time from `from` until then.
+/// A bucket's length is a power of two, so that similar lifetimes share their buckets.
+pub(crate) fn bucket_end(until: Timestamp, from: Timestamp, buckets: i64) -> Timestamp {
+    let length: i64 = 1 << (until.since_ms(from) / buckets).max(1).ilog2();
+    Timestamp(until.0.saturating_add(length - 1) & !(length - 1))
+}
+
 /// A stored entry: the digest without its slot in 7 bytes, then the tag. Both are big-endian.
 type Packed = [u8; 9];
 

@@ -32,6 +32,8 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) mandatory: Option<Mandatory<'a>>,
     pub(super) withheld: Vec<At<'a>>,
     pub(super) decisions: Vec<Decision<'a>>,
+    /// The offers that the person had met as a visitor whose profile has expired or was evicted, each with the first such time.
+    pub(super) earlier_contacts: Vec<At<'a>>,
     pub(super) idempotency_keys: Vec<Key<'a>>,
     /// Current values of the behavioral metrics.
     pub(super) metrics: Metrics<'a>,

@@ -478,6 +478,7 @@ fn describe<'a>(
         }),
         withheld: interactions.ghosts.iter().map(|(ghost, at)| names.at(ghost.offer, *at)).collect(),
         decisions: names.decisions(interactions),
+        earlier_contacts: interactions.offers.contacts().iter().map(|met| names.at(met.offer, met.since)).collect(),
         idempotency_keys: interactions.keyed.iter().map(|keyed| names.key(keyed)).collect(),
         metrics: Metrics { catalog: names.catalog, counted: Some(&interactions.metrics), at },
         metric_series: interactions.metrics.series().iter().map(|series| names.series(series)).collect(),

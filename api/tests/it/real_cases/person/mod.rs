@@ -511,7 +511,7 @@ async fn an_order_stays_with_its_customer_after_a_sign_out() {
     }
 }
 
-fn random_bytes(seed: u32) -> Vec<u8> {
+pub fn random_bytes(seed: u32) -> Vec<u8> {
     (0..128).flat_map(|index| xxh3_64(format!("{seed} {index}").as_bytes()).to_le_bytes()).collect()
 }
 

@@ -1,0 +1,142 @@
+//! [`Contact`]: a summary of the propositions and outcomes of one offer that were dropped with a visitor (docs/adr/0079).
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+
+use crate::keys::{ChannelKey, OfferKey};
+use crate::profile::ledger::offer_facts::{OfferFacts, OutcomeFact, PropositionFact};
+use crate::profile::packed::fact_list::{Fact, Marks, Summary};
+use crate::profile::state::Exposure;
+use crate::time::{DAY_MS, Day, Timestamp};
+
+/// The number of bits that a time in milliseconds takes in [`Contact::to_bits`].
+const TIME_BITS: u32 = 44;
+
+/// A visitor has met an offer before its profile was dropped. Outcomes that name no proposition use it in place of those facts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Contact {
+    /// The key of the offer.
+    pub offer: OfferKey,
+    /// The channel, or [`ChannelKey::NONE`].
+    pub channel: ChannelKey,
+    /// The time of the first dropped fact.
+    pub since: Timestamp,
+    /// The day after the last outcome window of the dropped facts. The contact expires when that day begins.
+    pub end: Day,
+    /// True if the contact stands for propositions with their outcomes, and false for outcomes without a proposition.
+    pub was_proposed: bool,
+    /// True if an impression has counted, whether it was reported or implied.
+    pub(crate) was_shown: bool,
+    /// True if the visitor had an outcome without an order. An order alone does not prove that the offer was seen.
+    pub(crate) had_outcome: bool,
+}
+
+impl Fact for Contact {
+    fn summary(&self) -> Summary {
+        Summary { marks: Marks::of_offer(self.offer), due: self.expiry(), bytes: size_of::<Self>() }
+    }
+}
+
+impl Contact {
+    /// Returns a contact without any proof, which lasts at least until `until`.
+    fn new(shown: Exposure, until: Timestamp) -> Self {
+        let Exposure { offer, channel, .. } = shown;
+        let end = Day::of(until.plus_ms(DAY_MS - 1));
+        Contact { offer, channel, since: shown.at(), end, was_proposed: false, was_shown: false, had_outcome: false }
+    }
+
+    /// Returns the time at which the contact expires.
+    pub fn expiry(&self) -> Timestamp {
+        Timestamp(i64::from(self.end.0) * DAY_MS)
+    }
+
+    /// Combines the contacts of each offer and channel into one for propositions, and one for outcomes without any.
+    pub(crate) fn combine(contacts: impl Iterator<Item = Contact>) -> Vec<Contact> {
+        let mut by_place = BTreeMap::new();
+        for contact in contacts {
+            let known = by_place.entry((contact.offer, contact.channel, contact.was_proposed)).or_insert(contact);
+            known.since = known.since.min(contact.since);
+            known.end = known.end.max(contact.end);
+            known.was_shown |= contact.was_shown;
+            known.had_outcome |= contact.had_outcome;
+        }
+        by_place.into_values().collect()
+    }
+
+    /// Packs the contact into 112 bits, which are never all 0. From the lowest: the offer, the channel, the end, three flags, and the time.
+    pub(crate) fn to_bits(self) -> u128 {
+        let flags = [self.was_proposed, self.was_shown, self.had_outcome];
+        let flags: u128 = flags.into_iter().zip(0..).map(|(flag, number)| u128::from(flag) << number).sum();
+        let since = self.since.0.clamp(0, (1 << TIME_BITS) - 1) as u128;
+        let place = u128::from(self.offer.0) | u128::from(self.channel.0) << 32;
+        place | u128::from(self.end.0) << 48 | flags << 64 | since << 68
+    }
+
+    /// Reverses [`Contact::to_bits`]; `None` for 0.
+    pub(crate) fn from_bits(bits: u128) -> Option<Self> {
+        let flag = |number: u32| bits >> (64 + number) & 1 == 1;
+        (bits != 0).then(|| Contact {
+            offer: OfferKey(bits as u32),
+            since: Timestamp((bits >> 68) as i64),
+            channel: ChannelKey((bits >> 32) as u16),
+            end: Day((bits >> 48) as u16),
+            was_proposed: flag(0),
+            was_shown: flag(1),
+            had_outcome: flag(2),
+        })
+    }
+}
+
+impl OfferFacts {
+    /// Returns the stored contacts, and one for each proposition and outcome.
+    pub(crate) fn as_contacts(&self) -> impl Iterator<Item = Contact> {
+        let of_proposition =
+            |known: &PropositionFact| Contact { was_proposed: true, ..Contact::new(known.shown, known.until) };
+        let proposed = self.propositions().iter().map(of_proposition);
+
+        let outcomes = self.outcomes().iter().map(move |known| {
+            let joined = known.proposition().and_then(|id| self.proposition(known.shown.offer, id));
+            let contact = joined.map_or_else(|| Contact::new(known.shown, known.until), of_proposition);
+            Contact { was_shown: known.shows_offer(), had_outcome: known.order.is_none(), ..contact }
+        });
+        self.contacts().iter().copied().chain(proposed).chain(outcomes)
+    }
+
+    /// Returns the contacts with an offer that began by time `at`.
+    pub(crate) fn contacts_by(&self, offer: OfferKey, at: Timestamp) -> impl Iterator<Item = &Contact> {
+        self.contacts().iter().filter(move |contact| contact.offer == offer && contact.since <= at)
+    }
+
+    /// Returns the contacts that stand for a proposition that the `outcome` could have joined.
+    pub(crate) fn dropped_propositions(&self, outcome: &OutcomeFact) -> impl Iterator<Item = &Contact> {
+        let fits = |channel| !outcome.is_bound || [outcome.shown.channel, ChannelKey::NONE].contains(&channel);
+        self.contacts_by(outcome.shown.offer, outcome.shown.at())
+            .filter(move |contact| contact.was_proposed && fits(contact.channel))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_contact_survives_packing(offer: u32, channel: u16, since in 0..1_i64 << TIME_BITS, end in 1_u16.., flags: [bool; 3]) {
+            let [was_proposed, was_shown, had_outcome] = flags;
+            let contact = Contact {
+                offer: OfferKey(offer),
+                channel: ChannelKey(channel),
+                since: Timestamp(since),
+                end: Day(end),
+                was_proposed,
+                was_shown,
+                had_outcome,
+            };
+            prop_assert!(contact.to_bits() < 1 << 112);
+            prop_assert_eq!(Contact::from_bits(contact.to_bits()), Some(contact));
+        }
+    }
+}
