@@ -316,7 +316,15 @@ impl Sender<'_> {
 
         // A page's mention without a decision would only use up its sender's share, and the order's key.
         let reach = page.reach(request.offer);
-        let proposed = reach.latest_channel(&history.offers);
+        let mut proposed = reach.latest_channel(&history.offers);
+
+        // An order can overtake the sign-in of its device. Its mention then waits for that merge.
+        let device = message.json.at("anonymousId").as_person_id().map(|id| page.visitor(&id).customer);
+        if let Some(device) = device.filter(|device| !is_promoted && proposed.is_none() && *device != person.customer) {
+            let found = Box::pin(ctx.handle().find_profile(ctx.tenant(), &device, ctx.deadline)).await?;
+            let own = found.profile.filter(|_| found.customer == device).and_then(|profile| profile.interactions);
+            proposed = own.and_then(|history| reach.latest_channel(&history.offers));
+        }
         if !is_promoted && proposed.is_none() && !history.has_ghost(request.offer) {
             return Ok(());
         }

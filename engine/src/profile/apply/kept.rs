@@ -14,6 +14,7 @@ use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::OutcomeKey;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::erasures::was_erased_since;
+use crate::profile::command::Respond;
 use crate::profile::ledger::contact::Contact;
 use crate::profile::ledger::offer_facts::{Evidence, OfferFacts, OutcomeFact, PropositionFact, PropositionId};
 use crate::profile::state::Profile;
@@ -154,7 +155,7 @@ impl KeptOutcomes {
     }
 
     /// Adds `proposition` to `facts` with its impression and these outcomes. Counts nothing.
-    pub(crate) fn restore(&self, facts: &mut OfferFacts, proposition: PropositionFact) {
+    fn restore(&self, facts: &mut OfferFacts, proposition: PropositionFact) {
         let evidence = if self.is_evidence { Evidence::Impression } else { Evidence::Nothing };
         facts.add_proposition(PropositionFact { is_joined: true, evidence, ..proposition });
 
@@ -288,6 +289,25 @@ impl<L: StateReader> Draft<'_, L> {
         let contacts = self.take_contacts(id);
         if !contacts.is_empty() {
             profile.interactions.get_or_insert_default().offers.add_contacts(contacts.into_iter());
+        }
+    }
+
+    /// Adds a `proposition` that `respond` names to the profile, if a dropped visitor has counted its impression.
+    pub(crate) fn restore_outcomes(
+        &self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        respond: &Respond,
+        proposition: PropositionFact,
+    ) {
+        let own = || KeptOutcomes::find(self.reader(), id, proposition.id(), self.now());
+        let unnamed = || {
+            let facts = &mut profile.interactions.as_mut()?.offers;
+            facts.link_dropped(&proposition, respond.outcome == IMPRESSION).then(KeptOutcomes::default)
+        };
+
+        if let Some(kept) = respond.kept.as_deref().cloned().or_else(own).or_else(unnamed) {
+            kept.restore(&mut profile.interactions.get_or_insert_default().offers, proposition);
         }
     }
 

@@ -184,8 +184,8 @@ pub enum Refusal {
     NotProposed,
     /// A web page has reported an impression for which no unit of a global cap is reserved.
     #[error(
-        "the offer has a global cap, and was not proposed to this person; request a decision before you report an \
-         outcome"
+        "the offer has a global cap, and was not proposed to this person or is no longer reserved for them; request \
+         a decision before you report an outcome"
     )]
     NotReserved,
     /// A line corrects or removes an imported record whose details have expired.

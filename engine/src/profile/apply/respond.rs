@@ -10,7 +10,6 @@ use crate::keys::{CapKey, Micros, OfferKey};
 use crate::model::settings::Sentiment;
 use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::fact_quota::Write;
-use crate::profile::apply::kept::KeptOutcomes;
 use crate::profile::apply::linking::places::Move;
 use crate::profile::apply::linking::{Joined, Spare};
 use crate::profile::apply::{Outcome, Refusal, Responded};
@@ -49,17 +48,11 @@ impl<L: StateReader> Draft<'_, L> {
             |named: &PropositionFact| profile.offer_facts().proposition(respond.offer, named.id()).is_none();
         let brought = respond.named_proposition(self.now()).filter(is_unknown);
 
-        // The proposition may have had outcomes before its visitor was evicted. A refund joins no proposition.
+        // The offer may have had outcomes before its visitor was dropped. A refund joins no proposition.
         let is_refund = respond.order.as_deref().is_some_and(|order| order.is_refund());
-        if let Some(proposition) = brought.filter(|_| !is_refund) {
-            let own = || KeptOutcomes::find(self.reader(), &id, proposition.id(), self.now());
-            if let Some(kept) = respond.kept.as_deref().cloned().or_else(own) {
-                kept.restore(&mut profile.interactions.get_or_insert_default().offers, proposition);
-            }
-        }
-
-        if respond.proposition.is_none() && respond.outcome != IMPRESSION {
+        if !is_refund && (respond.proposition.is_none() || brought.is_some()) {
             self.restore_contacts(&id, &mut profile);
+            brought.into_iter().for_each(|proposition| self.restore_outcomes(&id, &mut profile, respond, proposition));
         }
 
         let responded = match respond.order.as_deref() {
@@ -94,7 +87,9 @@ impl<L: StateReader> Draft<'_, L> {
     /// Counts an outcome without an order, and adds it to the history.
     fn record(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) -> Result<Responded, Refusal> {
         let now = self.now();
-        let repeat = is_repeat(profile, respond) || self.is_repeated_by_page(profile, respond);
+        let repeat = is_repeat(profile, respond)
+            || self.is_repeated_by_page(profile, respond)
+            || self.confirms_dropped(profile, respond);
         let mut answer = Responded { repeat, ..Responded::default() };
 
         // A page can repeat an outcome at will, so experiments hear it once for each offer and day.
@@ -141,6 +136,13 @@ impl<L: StateReader> Draft<'_, L> {
             self.confirm_mentions(id, profile, respond.offer, seen_at, true);
         }
         Ok(answer)
+    }
+
+    /// Returns true for a view without a decision whose impression a dropped visitor's outcome has implied already.
+    fn confirms_dropped(&self, profile: &mut Profile, respond: &Respond) -> bool {
+        let is_unnamed_view = respond.outcome == IMPRESSION && respond.proposition.is_none() && !respond.withheld;
+        let history = profile.interactions.as_mut().filter(|_| is_unnamed_view);
+        history.is_some_and(|history| history.offers.confirm_dropped(respond.fact(self.origin(), self.now())))
     }
 
     /// Returns true for a page's click without a token, or its view that finds no proposition, after another such

@@ -11,7 +11,9 @@ use crate::profile::state::Exposure;
 use crate::time::{DAY_MS, Day, Timestamp};
 
 /// The number of bits that a time in milliseconds takes in [`Contact::to_bits`].
-const TIME_BITS: u32 = 44;
+const TIME_BITS: u32 = 42;
+/// The most impressions that [`Contact::awaited_views`] counts. It takes three bits.
+const AWAITED_VIEWS_MAX: u8 = 7;
 
 /// A visitor has met an offer before its profile was dropped. Outcomes that name no proposition use it in place of those facts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -30,6 +32,8 @@ pub struct Contact {
     pub(crate) was_shown: bool,
     /// True if the visitor had an outcome without an order. An order alone does not prove that the offer was seen.
     pub(crate) had_outcome: bool,
+    /// The number of impressions that outcomes have implied, and that no view has confirmed yet.
+    awaited_views: u8,
 }
 
 impl Fact for Contact {
@@ -43,7 +47,16 @@ impl Contact {
     fn new(shown: Exposure, until: Timestamp) -> Self {
         let Exposure { offer, channel, .. } = shown;
         let end = Day::of(until.plus_ms(DAY_MS - 1));
-        Contact { offer, channel, since: shown.at(), end, was_proposed: false, was_shown: false, had_outcome: false }
+        Contact {
+            offer,
+            channel,
+            since: shown.at(),
+            end,
+            was_proposed: false,
+            was_shown: false,
+            had_outcome: false,
+            awaited_views: 0,
+        }
     }
 
     /// Returns the time at which the contact expires.
@@ -55,22 +68,26 @@ impl Contact {
     pub(crate) fn combine(contacts: impl Iterator<Item = Contact>) -> Vec<Contact> {
         let mut by_place = BTreeMap::new();
         for contact in contacts {
-            let known = by_place.entry((contact.offer, contact.channel, contact.was_proposed)).or_insert(contact);
+            let known = by_place
+                .entry((contact.offer, contact.channel, contact.was_proposed))
+                .or_insert(Contact { awaited_views: 0, ..contact });
             known.since = known.since.min(contact.since);
             known.end = known.end.max(contact.end);
             known.was_shown |= contact.was_shown;
             known.had_outcome |= contact.had_outcome;
+            known.awaited_views = AWAITED_VIEWS_MAX.min(known.awaited_views.saturating_add(contact.awaited_views));
         }
         by_place.into_values().collect()
     }
 
-    /// Packs the contact into 112 bits, which are never all 0. From the lowest: the offer, the channel, the end, three flags, and the time.
+    /// Packs the contact into 112 bits, which are never all 0. From the lowest: the offer, the channel, the end, three flags,
+    /// the awaited views, and the time.
     pub(crate) fn to_bits(self) -> u128 {
         let flags = [self.was_proposed, self.was_shown, self.had_outcome];
         let flags: u128 = flags.into_iter().zip(0..).map(|(flag, number)| u128::from(flag) << number).sum();
         let since = self.since.0.clamp(0, (1 << TIME_BITS) - 1) as u128;
         let place = u128::from(self.offer.0) | u128::from(self.channel.0) << 32;
-        place | u128::from(self.end.0) << 48 | flags << 64 | since << 68
+        place | u128::from(self.end.0) << 48 | flags << 64 | u128::from(self.awaited_views) << 67 | since << 70
     }
 
     /// Reverses [`Contact::to_bits`]; `None` for 0.
@@ -78,12 +95,13 @@ impl Contact {
         let flag = |number: u32| bits >> (64 + number) & 1 == 1;
         (bits != 0).then(|| Contact {
             offer: OfferKey(bits as u32),
-            since: Timestamp((bits >> 68) as i64),
+            since: Timestamp((bits >> 70) as i64),
             channel: ChannelKey((bits >> 32) as u16),
             end: Day((bits >> 48) as u16),
             was_proposed: flag(0),
             was_shown: flag(1),
             had_outcome: flag(2),
+            awaited_views: (bits >> 67) as u8 & AWAITED_VIEWS_MAX,
         })
     }
 }
@@ -98,7 +116,8 @@ impl OfferFacts {
         let outcomes = self.outcomes().iter().map(move |known| {
             let joined = known.proposition().and_then(|id| self.proposition(known.shown.offer, id));
             let contact = joined.map_or_else(|| Contact::new(known.shown, known.until), of_proposition);
-            Contact { was_shown: known.shows_offer(), had_outcome: known.order.is_none(), ..contact }
+            let awaited_views = known.booked().is_some().into();
+            Contact { was_shown: known.shows_offer(), had_outcome: known.order.is_none(), awaited_views, ..contact }
         });
         self.contacts().iter().copied().chain(proposed).chain(outcomes)
     }
@@ -106,6 +125,31 @@ impl OfferFacts {
     /// Returns the contacts with an offer that began by time `at`.
     pub(crate) fn contacts_by(&self, offer: OfferKey, at: Timestamp) -> impl Iterator<Item = &Contact> {
         self.contacts().iter().filter(move |contact| contact.offer == offer && contact.since <= at)
+    }
+
+    /// Lets a `view` that joins no proposition confirm an impression that a dropped outcome has implied. Returns true if it does.
+    pub(crate) fn confirm_dropped(&mut self, view: OutcomeFact) -> bool {
+        let awaits = |contact: &Contact| contact.offer == view.shown.offer && contact.awaited_views > 0;
+        let Some(index) = self.contacts.position(awaits).filter(|_| self.proposition_for(view).is_none()) else {
+            return false;
+        };
+        self.contacts.update(index, |contact| contact.awaited_views -= 1);
+        true
+    }
+
+    /// Gives a `proposition` that the profile has never had the impression of dropped outcomes that would have joined it.
+    /// A view of the proposition gets only an implied one. Returns true if there is such an impression.
+    pub(crate) fn link_dropped(&mut self, proposition: &PropositionFact, is_view: bool) -> bool {
+        let would_join = |contact: &Contact| {
+            let is_free = !contact.was_proposed && contact.was_shown && (!is_view || contact.awaited_views > 0);
+            is_free && contact.offer == proposition.shown.offer && proposition.shown.at() <= contact.since
+        };
+        let Some(index) = self.contacts.position(would_join) else { return false };
+
+        let linked = Contact { was_proposed: true, awaited_views: 0, ..self.contacts[index] };
+        self.contacts.replace(vec![(index, None)]);
+        self.add_contacts([linked].into_iter());
+        true
     }
 
     /// Returns the contacts that stand for a proposition that the `outcome` could have joined.
@@ -124,7 +168,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_contact_survives_packing(offer: u32, channel: u16, since in 0..1_i64 << TIME_BITS, end in 1_u16.., flags: [bool; 3]) {
+        fn a_contact_survives_packing(offer: u32, channel: u16, since in 0..1_i64 << TIME_BITS, end in 1_u16.., flags: [bool; 3], awaited_views in 0..=AWAITED_VIEWS_MAX) {
             let [was_proposed, was_shown, had_outcome] = flags;
             let contact = Contact {
                 offer: OfferKey(offer),
@@ -134,6 +178,7 @@ mod tests {
                 was_proposed,
                 was_shown,
                 had_outcome,
+                awaited_views,
             };
             prop_assert!(contact.to_bits() < 1 << 112);
             prop_assert_eq!(Contact::from_bits(contact.to_bits()), Some(contact));

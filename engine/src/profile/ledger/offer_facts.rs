@@ -144,7 +144,7 @@ pub struct OfferFacts {
     pub(crate) outcomes: FactList<OutcomeFact>,
     /// The withheld outcomes that count if a merge shows that the customer had met their offer.
     pub(crate) withheld: FactList<OutcomeFact>,
-    contacts: FactList<Contact>,
+    pub(super) contacts: FactList<Contact>,
 }
 
 impl Fact for PropositionFact {

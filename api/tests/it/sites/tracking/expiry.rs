@@ -171,3 +171,35 @@ async fn a_held_out_customers_order_converts_the_offer_that_its_dropped_device_h
     shop.run_step(5, "cy", 1).await;
     assert_eq!(shop.totals().await, json!([[1, 0, 1, 10]]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_view_confirms_the_impression_that_a_dropped_outcome_has_implied() {
+    for is_decided in [true, false] {
+        let shop = Shop::with_idle_days(1).await;
+        if is_decided {
+            shop.run_step(0, DEVICE, 0).await;
+        }
+        shop.run_step(2, DEVICE, 1).await;
+        shop.wait_two_days().await;
+
+        for views in [1, 2] {
+            shop.respond_unnamed(DEVICE, 1 + views, json!({"outcome": "impression"})).await;
+            assert_eq!(shop.totals().await, json!([[views, 1, 0, 0]]), "{is_decided}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_gets_the_impression_of_a_dropped_outcome_that_would_have_joined_it() {
+    for (unnamed, named) in [("click", "impression"), ("click", "conversion"), ("impression", "click")] {
+        let shop = Shop::with_idle_days(1).await;
+        let request = json!({"customerId": DEVICE, "channel": "web", "limit": 1}).to_string();
+        let token = shop.node.ok("POST", "/api/v1/recommend", &request).await["recommendationId"].take();
+        shop.wait_two_days().await;
+        shop.respond_unnamed(DEVICE, 1, json!({"outcome": unnamed})).await;
+        shop.wait_two_days().await;
+
+        shop.respond_unnamed(DEVICE, 2, json!({"outcome": named, "recommendationId": token})).await;
+        assert_eq!(shop.totals().await[0][0], 1, "{unnamed}, {named}");
+    }
+}

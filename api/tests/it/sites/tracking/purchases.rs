@@ -182,3 +182,16 @@ async fn pages_that_fill_their_share_of_visitors_orders_leave_room_for_servers_a
     }
     shop.show_bike(json!({"visitor": "eve"})).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pages_order_that_overtakes_its_sign_in_converts_with_the_merge() {
+    let shop = Shop::tracking(json!([])).await;
+    shop.show_bike(json!({"visitor": "eve"})).await;
+
+    let properties = json!({"order_id": "1", "total": 80, "products": [{"sku": "Bike"}]});
+    let message = track(&shop.token("Web", json!({})).await, "Order Completed", properties);
+    assert_eq!(shop.as_page(&[with(message, &json!({"anonymousId": "eve"}))]).await, ALL_ACCEPTED);
+
+    shop.node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "visitor:web:eve"}"#).await;
+    assert_eq!(shop.rows("", &["conversions", "revenue"]).await, json!([[1, 80]]));
+}
