@@ -7,7 +7,7 @@ use proffer_cluster::requests::{Call, RespondRequest};
 use proffer_engine::catalog::outcomes::{CONVERSION, IMPRESSION};
 use proffer_engine::catalog::{CapDefinition, TenantCatalog};
 use proffer_engine::fields::fault::abbreviate;
-use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
+use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey};
 use proffer_engine::model::offer::Enforcement;
 use proffer_engine::model::shop_event::ShopEvent;
 use proffer_engine::profile::command::CountEvent;
@@ -311,22 +311,28 @@ impl Sender<'_> {
         let (call, key) = self.call(&id, &format!("{} {}", request.outcome, request.offer.0), person);
 
         let Some(page) = self.page else { return Ok(ctx.handle().respond(request, call).await.map(drop)?) };
-        let profile = ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline).await?.profile;
-        let history = profile.and_then(|profile| profile.interactions).unwrap_or_default();
-
-        // A page's mention without a decision would only use up its sender's share, and the order's key.
+        let history_of = async |id: &CustomerId| {
+            let found = Box::pin(ctx.handle().find_profile(ctx.tenant(), id, ctx.deadline)).await;
+            found.map(|found| found.profile.and_then(|profile| profile.interactions).unwrap_or_default())
+        };
+        let history = history_of(&person.customer).await?;
         let reach = page.reach(request.offer);
         let mut proposed = reach.latest_channel(&history.offers);
 
-        // An order can overtake the sign-in of its device. Its mention then waits for that merge.
-        let device = message.json.at("anonymousId").as_person_id().map(|id| page.visitor(&id).customer);
-        if let Some(device) = device.filter(|device| !is_promoted && proposed.is_none() && *device != person.customer) {
-            let found = Box::pin(ctx.handle().find_profile(ctx.tenant(), &device, ctx.deadline)).await?;
-            let own = found.profile.filter(|_| found.customer == device).and_then(|profile| profile.interactions);
-            proposed = own.and_then(|history| reach.latest_channel(&history.offers));
-        }
-        if !is_promoted && proposed.is_none() && !history.has_ghost(request.offer) {
-            return Ok(());
+        if let Some(order) = request.order.as_mut().filter(|_| proposed.is_none() && !history.has_ghost(request.offer))
+        {
+            let device = message.json.at("anonymousId").as_person_id().map(|id| page.visitor(&id).customer);
+            let is_merged =
+                |id: &CustomerId| *id == person.customer || history.merges.joined().any(|known| known.from == *id);
+
+            // An order can overtake the sign-in of its device, which may have the decision. The claim waits for that merge.
+            if let Some(device) = device.filter(|id| !is_merged(id)) {
+                order.is_mention = true;
+                proposed = reach.latest_channel(&history_of(&device).await?.offers);
+            } else if order.is_mention {
+                // A mention without a decision would only use up its sender's share, and the order's key.
+                return Ok(());
+            }
         }
         reach.bind(&mut request, proposed);
 

@@ -185,13 +185,23 @@ async fn pages_that_fill_their_share_of_visitors_orders_leave_room_for_servers_a
 
 #[tokio::test(start_paused = true)]
 async fn a_pages_order_that_overtakes_its_sign_in_converts_with_the_merge() {
-    let shop = Shop::tracking(json!([])).await;
-    shop.show_bike(json!({"visitor": "eve"})).await;
+    let claims = [json!({"products": [{"sku": "Bike"}]}), json!({"promotion_id": "Bike"})];
+    for (claim, device) in claims.iter().flat_map(|claim| ["live", "expired", "new"].map(|device| (claim, device))) {
+        let shop = Shop::tracking(json!([])).await;
+        if device != "new" {
+            shop.show_bike(json!({"visitor": "eve"})).await;
+        }
+        if device == "expired" {
+            shop.node.clock.advance(Duration::from_hours(31 * 24));
+            tokio::time::sleep(Duration::from_secs(30)).await;
+        }
 
-    let properties = json!({"order_id": "1", "total": 80, "products": [{"sku": "Bike"}]});
-    let message = track(&shop.token("Web", json!({})).await, "Order Completed", properties);
-    assert_eq!(shop.as_page(&[with(message, &json!({"anonymousId": "eve"}))]).await, ALL_ACCEPTED);
+        let properties = with(json!({"order_id": "1", "total": 80}), claim);
+        let message = track(&shop.token("Web", json!({})).await, "Order Completed", properties);
+        assert_eq!(shop.as_page(&[with(message, &json!({"anonymousId": "eve"}))]).await, ALL_ACCEPTED);
 
-    shop.node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "visitor:web:eve"}"#).await;
-    assert_eq!(shop.rows("", &["conversions", "revenue"]).await, json!([[1, 80]]));
+        shop.node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "visitor:web:eve"}"#).await;
+        let expected = if device == "new" { json!([]) } else { json!([[1, 80]]) };
+        assert_eq!(shop.rows("from=2026-06-01", &["conversions", "revenue"]).await, expected, "{claim}, {device}");
+    }
 }
