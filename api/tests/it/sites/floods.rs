@@ -1,7 +1,10 @@
 //! Calls without a key flood each table. Calls with a key must still pass.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use std::collections::BTreeSet;
 
+use super::tracking::visitors_order;
 use super::visitors::{opt_out, used};
 use super::*;
 use crate::node::{in_batches, key_of};
@@ -26,6 +29,7 @@ enum Flood {
     KevelRetargeting,
     KevelErasures,
     PixelsOfAServer,
+    TrackedOrders,
 }
 
 /// Each table with a quota that a flood reaches soon.
@@ -40,7 +44,7 @@ const TABLES: [(&str, u64); 14] = [
     ("visitors", 8),
     ("visitorBytes", 20_000),
     ("visitorOrderBytes", 20_000),
-    ("visitorOutcomes", 64),
+    ("visitorOutcomes", 256),
     ("visitorOptOuts", 8),
     ("visitorErasures", 8),
     ("siteOutcomeKeys", 16),
@@ -90,6 +94,11 @@ impl Flood {
             Flood::KevelInterests => user("GET", &format!("/interest/i.gif?interest={id}&"), &id, Value::Null).await,
             Flood::KevelRetargeting => user("GET", &format!("/rt/1/{}/i.gif?", number % 40), "ann", Value::Null).await,
             Flood::KevelErasures => user("DELETE", "/?", &id, Value::Null).await,
+            Flood::TrackedOrders => {
+                let write_key = format!("Basic {}", STANDARD.encode("web:"));
+                let body = json!({"batch": [visitors_order(&id)]});
+                browse(&shop.node, "POST", "/v1/b", &[("Authorization", &write_key)], &body).await;
+            }
             Flood::PixelsOfAServer => {
                 let request = json!({"placements": [{"networkId": 23, "adTypes": [5]}], "user": {"key": "pfv_1"}});
                 let key = key_of(Role::Channel);
@@ -126,8 +135,8 @@ async fn assert_calls_with_a_key_pass(shop: &Shop, case: &str) {
 }
 
 async fn open() -> Shop {
-    let site =
-        json!({"trustClaimedIds": true, "mergeOnSignIn": true, "callsPerSecond": 0, "callsPerSecondPerAddress": 0});
+    let site = json!({"trustClaimedIds": true, "mergeOnSignIn": true, "callsPerSecond": 0, "callsPerSecondPerAddress": 0,
+        "trackedEvents": [{"event": "Order Completed", "maxValue": 100}]});
     Shop::open(json!([{"scope": "profile", "limit": 100_000}]), site).await
 }
 
@@ -153,12 +162,16 @@ async fn no_flood_of_any_table_makes_a_call_with_a_key_fail() {
         KevelRetargeting,
         KevelErasures,
         PixelsOfAServer,
+        TrackedOrders,
     ];
     let mut filled = BTreeSet::new();
     for (flood, (table, quota)) in floods.into_iter().flat_map(|flood| TABLES.map(|table| (flood, table))) {
         let shop = open().await;
         let case = format!("{flood:?} against {table}");
-        shop.set_quotas(json!({table: quota})).await;
+        // Only evictions fill `visitorOutcomes`. Its last eviction, and the time that each slot keeps instead, may exceed the quota.
+        let (visitors, slack) = if table == "visitorOutcomes" { (4, 64) } else { (1_000_000, 0) };
+        shop.set_quotas(with(json!({"visitors": visitors}), &json!({table: quota}))).await;
+
         // The flood ends when 12 calls in a row have added nothing: they were refused, or evicted as much as they added.
         let mut most = used(&shop, table).await;
         for round in 0.. {
@@ -167,7 +180,7 @@ async fn no_flood_of_any_table_makes_a_call_with_a_key_fail() {
             }
             let now = used(&shop, table).await;
             // Only the server's own decisions, which have a key, may use the reserve.
-            assert!(now <= quota || matches!(flood, PixelsOfAServer), "{case}: {now} of {quota} are used");
+            assert!(now <= quota + slack || matches!(flood, PixelsOfAServer), "{case}: {now} of {quota} are used");
             if now <= most || now > quota {
                 break;
             }
