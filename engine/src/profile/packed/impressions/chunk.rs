@@ -20,7 +20,7 @@ pub(super) struct Row {
 }
 
 /// From 1 to [`CHUNK_MAX`] rows, oldest first. A clone shares the bytes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Chunk {
     first_at: Timestamp,
     last_at: Timestamp,

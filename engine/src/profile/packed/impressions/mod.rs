@@ -194,9 +194,13 @@ impl Impressions {
         }
     }
 
-    /// Saves memory by sharing the chunks that `other` has too, unless a clone shares this list. O(impressions).
+    /// Saves memory by sharing what `other` has sealed too, unless a clone shares this list. O(impressions).
     pub(crate) fn share_chunks(&mut self, other: &Impressions) {
         let Some(sealed) = self.sealed.as_mut().and_then(Arc::get_mut) else { return };
+        if other.sealed.as_ref().is_some_and(|other| other.kinds == sealed.kinds && other.chunks == sealed.chunks) {
+            return self.sealed.clone_from(&other.sealed);
+        }
+
         for chunk in &mut sealed.chunks {
             if let Ok(place) = other.chunks().binary_search_by_key(&chunk.first_at(), Chunk::first_at) {
                 chunk.share_bytes(&other.chunks()[place]);
