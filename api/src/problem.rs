@@ -479,7 +479,7 @@ impl From<Error> for Problem {
         match error {
             Error::Refused(refusal) => refusal.into(),
             Error::UnknownTenant(_) => Problem::Forbidden(message),
-            Error::NotFound(_) | Error::Forgotten(_) => Problem::NotFound(message),
+            Error::NotFound(_) | Error::LinkEnded => Problem::NotFound(message),
             Error::Invalid(message) => Problem::invalid("", message),
             Error::Order(OrderError::OtherCurrency(_)) => Problem::invalid("/currency", message),
             Error::Order(_) => Problem::invalid("/orderId", message),

@@ -246,7 +246,7 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant, delayed: &Noti
             Ok(()) => app.site_meters.recorded.add(1),
             // The customer was erased since the decision, or the outcome type was deleted.
             Err(Error::NotFound(_)) => app.site_meters.ignored.add(1),
-            Err(Error::Forgotten(_)) => {
+            Err(Error::LinkEnded) => {
                 app.site_meters.ignored.add(1);
                 refused.push(report);
             }

@@ -6,7 +6,6 @@ use proffer_cluster::requests::RespondRequest;
 use proffer_engine::decide::analysis::reach::places;
 use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
 use proffer_engine::model::Status;
-use proffer_engine::profile::ledger::offer_facts::OfferFacts;
 use proffer_engine::profile::records::Dimensions;
 use proffer_engine::snapshot::Snapshot;
 
@@ -44,17 +43,15 @@ impl Reach<'_> {
         self.places.iter().any(|place| place.channel == channel)
     }
 
-    /// Returns the channel of the offer's latest proposition that a page of the site may join.
-    pub(super) fn latest_channel(&self, facts: &OfferFacts) -> Option<ChannelKey> {
-        let fits = |&(offer, channel): &(OfferKey, ChannelKey)| {
-            let is_open = |place: &Dimensions| [place.channel, ChannelKey::NONE].contains(&channel);
-            self.places.iter().any(|place| place.offer == offer && is_open(place))
-        };
+    /// Returns true if the site can show the offer on more than one channel.
+    pub(super) fn has_several_channels(&self) -> bool {
+        self.places.array_windows().any(|[one, next]| one.channel != next.channel)
+    }
 
-        let dropped =
-            facts.contacts().iter().filter(|known| known.was_proposed).map(|known| (known.offer, known.channel));
-        let stored = facts.propositions().iter().map(|known| (known.shown.offer, known.shown.channel));
-        dropped.chain(stored).rfind(fits).map(|(_, channel)| channel)
+    /// Returns the last of the `proposed` channels whose propositions a page of the site may join.
+    pub(super) fn latest_channel(&self, proposed: &[ChannelKey]) -> Option<ChannelKey> {
+        let is_open = |channel| self.places.iter().any(|place| [place.channel, ChannelKey::NONE].contains(channel));
+        proposed.iter().rfind(|channel| is_open(*channel)).copied()
     }
 
     /// Removes the creative, placement and channel that the site cannot serve. An outcome without a channel gets that of its
@@ -69,8 +66,7 @@ impl Reach<'_> {
         }
 
         if !self.has_channel(request.channel) {
-            let first = self.places.first().map(|place| place.channel);
-            let only = first.filter(|first| self.places.iter().all(|place| place.channel == *first));
+            let only = self.places.first().map(|place| place.channel).filter(|_| !self.has_several_channels());
             let proposed = proposed.filter(|channel| self.has_channel(*channel));
             request.channel =
                 self.snapshot.channel_of(request.placement).or(proposed).or(only).unwrap_or(ChannelKey::NONE);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proffer_engine::decide::request::Request;
-use proffer_engine::keys::{CustomerId, Revision, TenantId};
+use proffer_engine::keys::{ChannelKey, CustomerId, OfferKey, Revision, TenantId};
 use proffer_engine::limits::EVENT_STEPS_MAX;
 use proffer_engine::profile::apply::merging::key_scope;
 use proffer_engine::profile::command::measuring::{EventRequest, metric_over_budget};
@@ -185,7 +185,7 @@ impl Handle {
 
         match (recorded, opt_out) {
             // An opt-out is always stored, also if its decision was erased or has stayed with another person.
-            (Err(Error::NotFound(_) | Error::Forgotten(_)), Some(bare)) => {
+            (Err(Error::NotFound(_) | Error::LinkEnded), Some(bare)) => {
                 Box::pin(self.record(CustomerEvent::Outcome(*bare), call)).await
             }
             (recorded, _) => recorded,
@@ -268,6 +268,23 @@ impl Handle {
         let request = ShardRequest::Lookup(tenant.clone(), lookup);
         let answer = self.inner.leader_client.call_slot(self.local().slot(tenant, id), &request, deadline).await?;
         if let ShardAnswer::Kept(kept) = answer { Ok(kept) } else { Err(Error::Unknown) }
+    }
+
+    /// Returns the channels on which `offer` was proposed to `id`, oldest first. Includes the propositions of a dropped
+    /// visitor, and follows no merge.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn proposed_channels(
+        &self,
+        tenant: &TenantId,
+        id: &CustomerId,
+        offer: OfferKey,
+        deadline: Instant,
+    ) -> Result<Vec<ChannelKey>, Error> {
+        let request = ShardRequest::Lookup(tenant.clone(), Lookup::Channels { customer: id.clone(), offer });
+        let answer = self.inner.leader_client.call_slot(self.local().slot(tenant, id), &request, deadline).await?;
+        if let ShardAnswer::Channels(channels) = answer { Ok(channels) } else { Err(Error::Unknown) }
     }
 
     /// Releases the caps and budgets that a decision reserved for offers that were not shown. Idempotent.

@@ -10,9 +10,9 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
 use proffer_engine::decide::request::Request;
-use proffer_engine::keys::{CustomerId, MetricKey, OfferKey, OptOut, Revision, SchemaKey, TenantId};
+use proffer_engine::keys::{ChannelKey, CustomerId, MetricKey, OfferKey, OptOut, Revision, SchemaKey, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
-use proffer_engine::profile::apply::kept::{Forgotten, KeptOutcomes};
+use proffer_engine::profile::apply::kept::{KeptOutcomes, LinkEnded};
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::apply::redemptions::{CodeOwner, OwnerSearch};
 use proffer_engine::profile::command::DecisionId;
@@ -123,6 +123,7 @@ impl ShardRequest {
                 | Lookup::Arrival { customer, .. }
                 | Lookup::Parents { customer, .. }
                 | Lookup::MovedOrders { customer, .. }
+                | Lookup::Channels { customer, .. }
                 | Lookup::Kept { customer, .. }
                 | Lookup::Erasure { customer, .. },
             ) => holds(tenant, customer),
@@ -234,8 +235,8 @@ pub(crate) struct RecordRequest {
     pub(crate) kept: Option<KeptAnswer>,
 }
 
-/// The outcomes that an id's dropped profiles have had for a proposition; `None` if it was not shown. The error says why they are unknown.
-pub(crate) type KeptAnswer = Result<Option<KeptOutcomes>, Forgotten>;
+/// The outcomes that an id's dropped profiles have had for a proposition; `None` if it was not shown.
+pub(crate) type KeptAnswer = Result<Option<KeptOutcomes>, LinkEnded>;
 
 /// An outcome or event of a customer.
 #[derive(Clone, Debug, Encode, Decode)]
@@ -306,6 +307,8 @@ pub(crate) enum Lookup {
     Customer(u64),
     /// Finds what the dropped profiles of an id have done with a proposition, whose decision was made at time `at`.
     Kept { customer: CustomerId, proposition: (DecisionId, u16), at: Timestamp },
+    /// Lists the channels on which an offer was proposed to an id itself, including its dropped profiles.
+    Channels { customer: CustomerId, offer: OfferKey },
 }
 
 /// The part of a shard that a scan reads.
@@ -438,6 +441,8 @@ pub(crate) enum ShardAnswer {
     MovedOrders(Vec<MovedOrder>),
     /// The answer to [`Lookup::Kept`].
     Kept(KeptAnswer),
+    /// The answer to [`Lookup::Channels`], oldest first.
+    Channels(Vec<ChannelKey>),
 }
 
 /// The facts that a reader of the decision log needs from a shard's leader.

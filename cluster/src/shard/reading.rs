@@ -8,7 +8,7 @@ use proffer_engine::decide::analysis::audience::Audience;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, OptOut, TenantId};
 use proffer_engine::profile::apply::Refusal;
-use proffer_engine::profile::apply::kept::{Forgotten, KeptOutcomes};
+use proffer_engine::profile::apply::kept::{KeptOutcomes, LinkEnded, proposed_channels};
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::apply::visitors::visitor_key_of;
 use proffer_engine::profile::command::{Counted, Position, TakeAccount};
@@ -195,10 +195,11 @@ pub(super) fn look_up(
         Lookup::Kept { customer, proposition, at } => {
             let id = id(customer);
             let now = state.log_time();
-            ShardAnswer::Kept(match Forgotten::find(state, &id, *at, now) {
-                Some(reason) => Err(reason),
-                None => Ok(KeptOutcomes::find(state, &id, *proposition, now)),
-            })
+            let checked = LinkEnded::check(state, &id, *at, now);
+            ShardAnswer::Kept(checked.map(|()| KeptOutcomes::find(state, &id, *proposition, now)))
+        }
+        Lookup::Channels { customer, offer } => {
+            ShardAnswer::Channels(proposed_channels(state, &id(customer), *offer, state.log_time()))
         }
         Lookup::Customer(digest) => {
             ShardAnswer::Customers(Vec::from_iter(state.customer_by_digest(tenant, *digest)), None)

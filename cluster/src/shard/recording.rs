@@ -5,7 +5,7 @@ use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::limits::PROFILE_TRANSFER_BYTES;
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
-use proffer_engine::profile::apply::kept::Forgotten;
+use proffer_engine::profile::apply::kept::LinkEnded;
 use proffer_engine::profile::apply::retries::is_new_outcome;
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
 use proffer_engine::profile::command::patch::ProfilePatch;
@@ -56,11 +56,11 @@ pub(super) fn fits_in_log(command: &ShardCommand) -> bool {
 /// Checks a decision that `profile` does not have, and that was made at time `at` for an id that was merged into it.
 ///
 /// # Errors
-/// [`Error::NeedsKeptOutcomes`] until the id's slot has been asked, and [`Error::Forgotten`].
+/// [`Error::NeedsKeptOutcomes`] until the id's slot has been asked, and [`Error::LinkEnded`].
 fn check_source(profile: &Profile, (id, at): (&CustomerId, Timestamp), kept: Option<&KeptAnswer>) -> Result<(), Error> {
     let arrivals = || profile.merges().into_iter().flat_map(Merges::joined).filter(|arrival| arrival.from == *id);
     if arrivals().any(|arrival| at < arrival.user_since) {
-        return Err(Error::Forgotten(Forgotten::LinkEnded));
+        return Err(Error::LinkEnded);
     }
 
     // A decision from after the last merge has always been this profile's. It has the time of another shard's clock.
@@ -68,7 +68,7 @@ fn check_source(profile: &Profile, (id, at): (&CustomerId, Timestamp), kept: Opt
     let follows_merge = last_merge.is_some_and(|merged| merged.plus_ms(CLOCK_WARNING_MS as i64) <= at);
     match kept {
         None if !follows_merge => Err(Error::NeedsKeptOutcomes),
-        Some(Err(reason)) => Err(Error::Forgotten(*reason)),
+        Some(Err(LinkEnded)) => Err(Error::LinkEnded),
         None | Some(Ok(_)) => Ok(()),
     }
 }
@@ -211,7 +211,7 @@ impl ShardLeader {
 
                 let decided_for = request.decided_for.as_ref().unwrap_or(&id.customer);
                 let error = match *decided_for == id.customer {
-                    true => Forgotten::find(&reader, id, at, now).map(Error::Forgotten),
+                    true => LinkEnded::check(&reader, id, at, now).is_err().then_some(Error::LinkEnded),
                     false => check_source(profile, (decided_for, at), kept).err(),
                 };
                 let Some(error) = error else { return Ok(()) };
@@ -220,7 +220,7 @@ impl ShardLeader {
             DecisionOwner::EarlierUser if is_linked && refunded.is_some_and(has_moved) => return Ok(()),
             // An opt-out belongs to the id that it was sent under.
             DecisionOwner::LastPerson(into) if request.opt_out.is_none() => Error::Moved { into },
-            DecisionOwner::LastPerson(_) | DecisionOwner::EarlierUser => Error::Forgotten(Forgotten::LinkEnded),
+            DecisionOwner::LastPerson(_) | DecisionOwner::EarlierUser => Error::LinkEnded,
         };
 
         if is_new_outcome(&reader, id, &idempotency(key, now), trust, now) { Err(error) } else { Ok(()) }

@@ -7,7 +7,6 @@ use proffer_engine::catalog::{Refusal, TenantCatalog};
 use proffer_engine::expr::Spender;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::settings::quotas::ShardTable;
-use proffer_engine::profile::apply::kept::Forgotten;
 use proffer_engine::profile::apply::merging::Unmergeable;
 use proffer_engine::profile::ledger::contribution::OrderError;
 use proffer_engine::profile::slots::Slot;
@@ -140,9 +139,12 @@ pub enum Error {
         /// The slot of that profile.
         slot: Slot,
     },
-    /// An outcome may have counted already in a profile that no longer has its decision.
-    #[error(transparent)]
-    Forgotten(Forgotten),
+    /// An outcome's decision has stayed with a person whom the device no longer leads to.
+    #[error(
+        "this decision is from before a sign-out or from an earlier user of the device, so nothing was recorded; send \
+         the outcome with the id of the customer who has the decision, and without the recommendationId if that is refused"
+    )]
+    LinkEnded,
     /// An outcome's decision was made for a visitor who was merged since, and may have been dropped before that.
     /// The caller must ask the slot of that visitor, and send the outcome again with the answer.
     #[error("the earlier outcomes of this decision are in another shard; retry the call")]
@@ -202,7 +204,7 @@ impl Error {
             | Error::Expired
             | Error::Moved { .. }
             | Error::Forwarded { .. }
-            | Error::Forgotten(_)
+            | Error::LinkEnded
             | Error::NeedsKeptOutcomes
             | Error::Unmergeable(_)
             | Error::Order(_)
@@ -276,7 +278,7 @@ fn decode_error<D: Decoder>(from: &mut D, may_be_partial: bool) -> Result<Error,
         19 => Error::WrongShard { epoch: Decode::decode(from)? },
         20 => Error::ProfileFull,
         21 => Error::Forwarded { slot: Decode::decode(from)? },
-        22 => Error::Forgotten(Decode::decode(from)?),
+        22 => Error::LinkEnded,
         23 => Error::NeedsKeptOutcomes,
         _ => {
             return Err(DecodeError::Other(

@@ -311,27 +311,31 @@ impl Sender<'_> {
         let (call, key) = self.call(&id, &format!("{} {}", request.outcome, request.offer.0), person);
 
         let Some(page) = self.page else { return Ok(ctx.handle().respond(request, call).await.map(drop)?) };
-        let history_of = async |id: &CustomerId| {
-            let found = Box::pin(ctx.handle().find_profile(ctx.tenant(), id, ctx.deadline)).await;
-            found.map(|found| found.profile.and_then(|profile| profile.interactions).unwrap_or_default())
-        };
-        let history = history_of(&person.customer).await?;
         let reach = page.reach(request.offer);
-        let mut proposed = reach.latest_channel(&history.offers);
+        let device = message.json.at("anonymousId").as_person_id().map(|id| page.visitor(&id).customer);
+        let found = Box::pin(ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline)).await?;
+        let history = found.profile.and_then(|profile| profile.interactions).unwrap_or_default();
+        let mut proposed = reach.latest_channel(&history.offers.proposed_channels(request.offer));
 
         if let Some(order) = request.order.as_mut().filter(|_| proposed.is_none() && !history.has_ghost(request.offer))
         {
-            let device = message.json.at("anonymousId").as_person_id().map(|id| page.visitor(&id).customer);
             let is_merged =
                 |id: &CustomerId| *id == person.customer || history.merges.joined().any(|known| known.from == *id);
 
             // An order can overtake the sign-in of its device, which may have the decision. The claim waits for that merge.
-            if let Some(device) = device.filter(|id| !is_merged(id)) {
+            if device.as_ref().is_some_and(|id| !is_merged(id)) {
                 order.is_mention = true;
-                proposed = reach.latest_channel(&history_of(&device).await?.offers);
             } else if order.is_mention {
                 // A mention without a decision would only use up its sender's share, and the order's key.
                 return Ok(());
+            }
+        }
+
+        if let Some(device) = device.filter(|_| proposed.is_none() && reach.has_several_channels()) {
+            // A merge can move the device's propositions to the person at any time, so the person is read again afterward.
+            for id in [&device, &found.customer] {
+                let channels = Box::pin(ctx.handle().proposed_channels(ctx.tenant(), id, request.offer, ctx.deadline));
+                proposed = proposed.or(reach.latest_channel(&channels.await?));
             }
         }
         reach.bind(&mut request, proposed);

@@ -44,7 +44,7 @@ const TABLES: [(&str, u64); 14] = [
     ("visitors", 8),
     ("visitorBytes", 20_000),
     ("visitorOrderBytes", 20_000),
-    ("visitorOutcomes", 256),
+    ("visitorOutcomes", 1_024),
     ("visitorOptOuts", 8),
     ("visitorErasures", 8),
     ("siteOutcomeKeys", 16),
@@ -168,8 +168,8 @@ async fn no_flood_of_any_table_makes_a_call_with_a_key_fail() {
     for (flood, (table, quota)) in floods.into_iter().flat_map(|flood| TABLES.map(|table| (flood, table))) {
         let shop = open().await;
         let case = format!("{flood:?} against {table}");
-        // Only evictions fill `visitorOutcomes`. Its last eviction, and the time that each slot keeps instead, may exceed the quota.
-        let (visitors, slack) = if table == "visitorOutcomes" { (4, 64) } else { (1_000_000, 0) };
+        // Entries of `visitorOutcomes` outlast the eviction of their visitor.
+        let visitors = if table == "visitorOutcomes" { 4 } else { 1_000_000 };
         shop.set_quotas(with(json!({"visitors": visitors}), &json!({table: quota}))).await;
 
         // The flood ends when 12 calls in a row have added nothing: they were refused, or evicted as much as they added.
@@ -180,7 +180,7 @@ async fn no_flood_of_any_table_makes_a_call_with_a_key_fail() {
             }
             let now = used(&shop, table).await;
             // Only the server's own decisions, which have a key, may use the reserve.
-            assert!(now <= quota + slack || matches!(flood, PixelsOfAServer), "{case}: {now} of {quota} are used");
+            assert!(now <= quota || matches!(flood, PixelsOfAServer), "{case}: {now} of {quota} are used");
             if now <= most || now > quota {
                 break;
             }
@@ -285,7 +285,7 @@ async fn a_page_gets_no_offer_whose_impression_has_no_room() {
         shop.set_quotas(quotas).await;
         shop.node.handle.memory().set(memory, 100);
         assert_eq!(shop.ask(&[], who).await.headers["proffer-degraded"], "room");
-        assert_eq!(name(&shop.hero(json!({"visitor": "v"})).await), "Bike");
+        assert_eq!(name(&shop.hero(json!({"visitor": "v"})).await) == "Bike", memory == 0);
     }
 }
 

@@ -258,39 +258,70 @@ async fn batches_and_samples_leave_visitors_out_unless_asked() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cap_still_counts_once_when_there_is_no_room_for_the_keys_of_outcomes() {
-    for (quotas, memory) in [(json!({"siteOutcomeKeys": 0}), 0), (json!({}), 85)] {
-        let shop = open(json!([{"scope": "profile", "limit": 2}]), quotas).await;
-        shop.node.handle.memory().set(memory, 100);
-        let first = visit(&shop, "v").await;
-        shop.report(&first["token"], "impression").await;
-        assert_eq!(shop.history("visitor:web:v").await.0, 1);
-        assert_eq!(name(&visit(&shop, "v").await), "Bike");
-        assert_eq!((name(&visit(&shop, "v").await), used(&shop, "siteOutcomeKeys").await), ("Book", 0));
+    let shop = open(json!([{"scope": "profile", "limit": 2}]), json!({"siteOutcomeKeys": 0})).await;
+    let first = visit(&shop, "v").await;
+    shop.report(&first["token"], "impression").await;
+    assert_eq!(shop.history("visitor:web:v").await.0, 1);
+    assert_eq!(name(&visit(&shop, "v").await), "Bike");
+    assert_eq!((name(&visit(&shop, "v").await), used(&shop, "siteOutcomeKeys").await), ("Book", 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_room_for_their_outcomes_visitors_get_no_offer_and_the_offers_that_they_have_got_still_count() {
+    let caps = [json!([]), json!([{"scope": "profile", "limit": 100}])];
+    for (caps, is_memory_short) in caps.into_iter().flat_map(|caps| [(caps.clone(), false), (caps, true)]) {
+        let site = json!({"trustClaimedIds": true, "callsPerSecond": 0, "callsPerSecondPerAddress": 0});
+        let shop = Shop::open(caps, site).await;
+        shop.set_quotas(json!({"visitorOutcomes": 800, "visitors": 4})).await;
+        let claimed = shop.hero(json!({"customer": "eve"})).await;
+        let offer = shop.hero(json!({"visitor": "v"})).await;
+
+        let mut shown = 2;
+        if is_memory_short {
+            shop.node.handle.memory().set(85, 100);
+        }
+        for number in 0..200 {
+            shop.node.clock.advance(Duration::from_millis(1));
+            let offer = shop.hero(json!({"visitor": number.to_string()})).await;
+            if name(&offer) == "Bike" {
+                shop.report(&offer["token"], "impression").await;
+                shown += 1;
+            }
+        }
+        assert!(used(&shop, "visitorOutcomes").await <= 700);
+
+        for who in [json!({"visitor": "new"}), json!({"customer": "fay"})] {
+            assert_eq!(shop.ask(&[], who).await.headers["proffer-degraded"], "room");
+        }
+        shop.report(&offer["token"], "click").await;
+        shop.report(&claimed["token"], "click").await;
+        assert_eq!(opt_out(&shop, "pfv_new").await, 200);
+
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        let row = shop.node.ok("GET", "/api/v1/reports", "").await["items"][0].take();
+        assert_eq!([&row["impressions"], &row["clicks"]], [shown, 2], "{row}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_room_for_outcomes_a_claimed_id_gets_no_offer_and_a_visitors_late_click_is_logged_as_ignored() {
-    let shop = Shop::open(json!([]), json!({"trustClaimedIds": true})).await;
-    let claimed = shop.hero(json!({"customer": "eve"})).await;
-    shop.report(&claimed["token"], "impression").await;
-    let offer = visit(&shop, "v").await;
-
-    shop.set_quotas(json!({"visitorOutcomes": 0, "visitors": 2})).await;
-    for number in 0..20 {
-        shop.node.clock.advance(Duration::from_millis(1));
-        assert_eq!(name(&visit(&shop, number).await), "Bike");
+async fn the_expiry_of_a_visitor_needs_no_room_for_its_outcomes() {
+    let shop = open(json!([{"scope": "profile", "limit": 1}]), json!({})).await;
+    for _ in 0..2 {
+        shop.report(&visit(&shop, "v").await["token"], "click").await;
     }
-    assert!(!exists(&shop, "eve").await && !exists(&shop, "visitor:web:v").await);
-    assert_eq!(shop.ask(&[], json!({"customer": "fay"})).await.headers["proffer-degraded"], "room");
+    let reserved = used(&shop, "visitorOutcomes").await;
 
-    shop.report(&offer["token"], "click").await;
-    shop.set_quotas(json!({"visitorOutcomes": 1_000_000})).await;
-    shop.report(&claimed["token"], "click").await;
+    pass_days(&shop, 31).await;
+    assert!((1..=reserved).contains(&used(&shop, "visitorOutcomes").await));
 
-    tokio::time::sleep(Duration::from_secs(15)).await;
-    let row = shop.node.ok("GET", "/api/v1/reports", "").await["items"][0].take();
-    assert_eq!([&row["impressions"], &row["clicks"], &row["notCounted"]["ignored"]], [22, 1, 1]);
+    // Each drop renews the visitor's contacts, which must not leave a copy of them behind.
+    let kept = used(&shop, "visitorOutcomes").await;
+    visit(&shop, "v").await;
+    pass_days(&shop, 31).await;
+    assert_eq!(used(&shop, "visitorOutcomes").await, kept + 2, "one more impression, in one of two shards");
+
+    pass_days(&shop, 120).await;
+    assert_eq!(used(&shop, "visitorOutcomes").await, 0);
 }
 
 #[tokio::test(start_paused = true)]

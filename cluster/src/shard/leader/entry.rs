@@ -7,10 +7,9 @@ use std::sync::Arc;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::codec;
 use proffer_engine::keys::Revision;
-use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::apply::usage::Allowance;
 use proffer_engine::profile::apply::{Outcome, Refusal, Took};
-use proffer_engine::profile::command::trust::{Caller, Evictions, Trust};
+use proffer_engine::profile::command::trust::{Caller, Trust};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardOp};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Sequence;
@@ -155,18 +154,8 @@ impl ShardLeader {
 
     /// Returns true if an anonymous call could be an undetected replay, and so must not count as evidence for learning.
     pub(in crate::shard) fn may_be_replay(&self, trust: Trust, view: &TenantView) -> bool {
-        trust.is_anonymous() && !self.has_room_for(ShardTable::SiteOutcomeKeys, view)
-    }
-
-    fn has_room_for(&self, table: ShardTable, view: &TenantView) -> bool {
-        self.allowance(view).has_room_for(table, self.overlay.view(&self.state), &view.tenant)
-    }
-
-    /// Returns the tenants that have no room for the outcomes of expired visitors, as a tick names them; `None` if all have.
-    fn room_for_expiries<'a>(&self, tenants: impl Iterator<Item = &'a Arc<TenantView>>) -> Option<Box<Evictions>> {
-        let full = tenants.filter(|view| !self.has_room_for(ShardTable::VisitorOutcomes, view));
-        let without_room: Vec<_> = full.map(|view| view.tenant.clone()).collect();
-        (!without_room.is_empty()).then(|| Box::new(Evictions { without_room, ..Evictions::default() }))
+        trust.is_anonymous()
+            && !self.allowance(view).has_room_for_site_keys(self.overlay.view(&self.state), &view.tenant)
     }
 
     /// Applies a command to the overlay of uncommitted changes. A command that panics never enters the log.
@@ -178,9 +167,6 @@ impl ShardLeader {
         if let Some(view) = view.filter(|_| command.op.is_reported()) {
             command.caller.day = view.snapshot.calendar().day_at(command.now);
             command.caller.report_bytes = Some(view.catalog.quotas().report_bytes);
-        }
-        if matches!(command.op, ShardOp::Tick | ShardOp::Lapse(_)) {
-            command.caller.evictions = self.room_for_expiries(in_force.tenants.values());
         }
 
         let ran = catch_unwind(AssertUnwindSafe(|| {

@@ -29,8 +29,9 @@ record! {
         pub visitor_bytes: u64 => "visitorBytes" = 8 << 30,
         /// The maximum bytes of the orders of visitors. Orders stay when their visitor expires or is evicted.
         pub visitor_order_bytes: u64 => "visitorOrderBytes" = 8 << 30,
-        /// The maximum number of 9-byte entries that keep impressions and outcomes after their visitor has expired or was evicted.
-        pub visitor_outcomes: u64 => "visitorOutcomes" = 1_000_000_000,
+        /// The maximum number of 9-byte entries that keep impressions and outcomes after their visitor has expired or was
+        /// evicted. Until then, each proposition and outcome of a visitor reserves seven.
+        pub visitor_outcomes: u64 => "visitorOutcomes" = 2_000_000_000,
         /// The maximum number of visitors with opt-outs.
         pub visitor_opt_outs: u64 => "visitorOptOuts" = 25_000_000,
         /// The maximum number of erased visitors who are listed so that a restore can erase them again.
@@ -96,7 +97,7 @@ choice! {
         VisitorBytes => "visitorBytes",
         /// Bytes of the orders of site visitors.
         VisitorOrderBytes => "visitorOrderBytes",
-        /// Impressions and outcomes of visitors that have expired or were evicted.
+        /// Impressions and outcomes of visitors, which stay after an expiry or an eviction.
         VisitorOutcomes => "visitorOutcomes",
         /// Visitors with opt-outs.
         VisitorOptOuts => "visitorOptOuts",
@@ -124,8 +125,7 @@ impl ShardTable {
 
     /// Returns true if calls without an API key may fill the whole table.
     pub fn is_for_sites(self) -> bool {
-        self.evicts()
-            || matches!(self, ShardTable::VisitorOptOuts | ShardTable::VisitorOutcomes | ShardTable::SiteOutcomeKeys)
+        self.evicts() || matches!(self, ShardTable::VisitorOptOuts | ShardTable::SiteOutcomeKeys)
     }
 
     /// Returns true if the table's quota is divided among the shards by their shares of the customers. The quotas of

@@ -2,7 +2,7 @@
 //!
 //! The keys lie in the slot of the visitor's id. After a sign-in, the customer's shard must ask that slot for them.
 //! Outcomes that name no decision need only the visitor's [contacts](Contact). Their keys are numbered, so a profile can take them all back.
-//! Without room for the keys, the slot keeps one time instead, and refuses the outcomes of earlier decisions.
+//! A visitor's facts reserve the room for these keys when they are written, so a drop never lacks it.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -11,7 +11,7 @@ use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::catalog::outcomes::IMPRESSION;
-use crate::keys::OutcomeKey;
+use crate::keys::{ChannelKey, OfferKey, OutcomeKey};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::erasures::was_erased_since;
 use crate::profile::command::Respond;
@@ -38,30 +38,15 @@ pub struct KeptOutcomes {
     types: [Vec<OutcomeKey>; 2],
 }
 
-/// The reason why nobody can tell whether an outcome of a decision has counted already.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
-pub enum Forgotten {
-    /// The decision has stayed with a person whom the device no longer leads to.
-    #[error(
-        "this decision is from before a sign-out or from an earlier user of the device, so nothing was recorded; send \
-         the outcome with the id of the customer who has the decision, and without the recommendationId if that is refused"
-    )]
-    LinkEnded,
-    /// A visitor was dropped while there was no room for its outcomes.
-    #[error(
-        "this outcome may have counted already, so nothing was recorded: visitors were evicted or expired while the \
-         quota visitorOutcomes was full or memory was short; ask an operator to raise that quota or to add memory"
-    )]
-    NoRoom,
-}
+/// A decision has stayed with a person whom its device no longer leads to, so its outcomes may have counted there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct LinkEnded;
 
 /// A number that is stored in the tags of several keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wide {
     /// The end of the id's last link. The outcomes of earlier decisions are refused.
     LinkEnd,
-    /// The time just after the last decision whose outcomes had no room. All `visitor:` ids of a slot share it.
-    NoRoom,
     /// The [`Contact::to_bits`] of the id's contact with this index. The first missing one, or 0, ends the list.
     Contact(u32),
 }
@@ -94,13 +79,11 @@ impl Kept {
             }
             Kept::ClosedDay(day) => (3, day.0, 0),
             Kept::Part { of: Wide::LinkEnd, part } => (4, part, 0),
-            Kept::Part { of: Wide::NoRoom, part } => (5, part, 0),
-            Kept::Part { of: Wide::Contact(index), part } => (6, part, index.into()),
+            Kept::Part { of: Wide::Contact(index), part } => (5, part, index.into()),
         };
         let key = u128::from(kind) << 96 | u128::from(number) << 80 | subject;
 
-        let is_shared = matches!(self, Kept::Part { of: Wide::NoRoom, .. });
-        let owner = if is_shared { 0 } else { !xxh3_64(id.customer.0.as_bytes()) };
+        let owner = !xxh3_64(id.customer.0.as_bytes());
         reader.share().key.slot(&id.tenant, &id.customer.0).digest(xxh3_64_with_seed(&key.to_le_bytes(), owner))
     }
 
@@ -113,13 +96,13 @@ impl Kept {
 impl Wide {
     /// Returns the keys of the number, each with the position of its bits.
     fn parts(self) -> impl Iterator<Item = (Kept, u16)> {
-        let count = if matches!(self, Wide::Contact(_)) { 7 } else { 3 };
+        let count = if matches!(self, Wide::Contact(_)) { Contact::KEYS } else { 3 };
         (0..count).map(move |part| (Kept::Part { of: self, part }, 16 * part))
     }
 
-    /// Returns the number whose parts `tag` finds, if any.
-    fn read(self, tag: impl Fn(Kept) -> Option<u16>) -> Option<u128> {
-        self.parts().map(|(key, shift)| Some(u128::from(tag(key)?) << shift)).sum()
+    /// Returns the stored number, if any.
+    fn find(self, reader: &impl StateReader, id: &ProfileId, now: Timestamp) -> Option<u128> {
+        self.parts().map(|(key, shift)| Some(u128::from(key.find(reader, id, now)?) << shift)).sum()
     }
 }
 
@@ -155,7 +138,7 @@ impl KeptOutcomes {
     }
 
     /// Adds `proposition` to `facts` with its impression and these outcomes. Counts nothing.
-    fn restore(&self, facts: &mut OfferFacts, proposition: PropositionFact) {
+    pub(super) fn restore(&self, facts: &mut OfferFacts, proposition: PropositionFact) {
         let evidence = if self.is_evidence { Evidence::Impression } else { Evidence::Nothing };
         facts.add_proposition(PropositionFact { is_joined: true, evidence, ..proposition });
 
@@ -173,15 +156,43 @@ impl KeptOutcomes {
     }
 }
 
-impl Forgotten {
-    /// Returns the reason why [`KeptOutcomes::find`] cannot be trusted for a decision that was made for `id` at time `at`.
-    pub fn find(reader: &impl StateReader, id: &ProfileId, at: Timestamp, now: Timestamp) -> Option<Self> {
-        let is_before = |time: Wide| time.read(|key| key.find(reader, id, now)).is_some_and(|ms| at.0 < ms as i64);
-        if is_before(Wide::LinkEnd) {
-            return Some(Forgotten::LinkEnded);
-        }
-        (id.customer.is_visitor() && is_before(Wide::NoRoom)).then_some(Forgotten::NoRoom)
+impl LinkEnded {
+    /// Checks that [`KeptOutcomes::find`] can be trusted for a decision that was made for `id` at time `at`.
+    ///
+    /// # Errors
+    /// The decision is from before the end of the id's last link.
+    pub fn check(reader: &impl StateReader, id: &ProfileId, at: Timestamp, now: Timestamp) -> Result<(), Self> {
+        if Wide::LinkEnd.find(reader, id, now).is_some_and(|end| at.0 < end as i64) { Err(LinkEnded) } else { Ok(()) }
     }
+}
+
+impl Contact {
+    /// Returns the contacts in the keys of `id`, including those that have ended.
+    fn stored(reader: &impl StateReader, id: &ProfileId, now: Timestamp) -> Vec<Contact> {
+        (0..u32::MAX).map_while(|index| Contact::from_bits(Wide::Contact(index).find(reader, id, now)?)).collect()
+    }
+
+    /// Returns true unless the contact has expired, or `id` was erased after it began.
+    fn is_current(&self, reader: &impl StateReader, id: &ProfileId, now: Timestamp) -> bool {
+        let digest = reader.share().key.digest(&id.tenant, &id.customer.0);
+        now < self.expiry() && !was_erased_since(reader, &id.tenant, digest, self.since)
+    }
+}
+
+/// Returns the channels on which `offer` was proposed to `id` itself, oldest first. Includes those of dropped profiles.
+pub fn proposed_channels(
+    reader: &impl StateReader,
+    id: &ProfileId,
+    offer: OfferKey,
+    now: Timestamp,
+) -> Vec<ChannelKey> {
+    let mut facts = reader.profile(id).map(|profile| profile.offer_facts().clone()).unwrap_or_default();
+    let stored = Contact::stored(reader, id, now).into_iter();
+    facts.add_contacts(stored.filter(|contact| contact.is_current(reader, id, now)));
+
+    let mut channels = facts.proposed_channels(offer);
+    channels.dedup();
+    channels
 }
 
 impl<L: StateReader> Draft<'_, L> {
@@ -191,31 +202,15 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Keeps what a dropped visitor has done with its propositions until their outcome windows end, and the end of its
-    /// last link. Without room, it moves the slot's horizon past them instead.
-    pub(crate) fn keep_outcomes(
-        &mut self,
-        id: &ProfileId,
-        facts: &OfferFacts,
-        link_end: Option<Timestamp>,
-        has_room: bool,
-    ) {
-        let shown = KeptOutcomes::of_shown(facts);
-
-        // Customers must not share a horizon with the ids that pages have claimed. New claims are refused instead.
-        if !has_room && id.customer.is_visitor() {
-            let after_decisions = shown.iter().map(|(proposition, _)| proposition.shown.at().plus_ms(1));
-            if let Some(time) = after_decisions.chain(link_end).max() {
-                self.advance(id, Wide::NoRoom, time);
-            }
-            return;
-        }
-
-        for (proposition, outcomes) in shown {
+    /// last link.
+    pub(crate) fn keep_outcomes(&mut self, id: &ProfileId, facts: &OfferFacts, link_end: Option<Timestamp>) {
+        for (proposition, outcomes) in KeptOutcomes::of_shown(facts) {
             self.keep_proposition(id, proposition, outcomes);
         }
         self.keep_contacts(id, facts);
-        if let Some(time) = link_end {
-            self.advance(id, Wide::LinkEnd, time);
+
+        if let Some(end) = link_end.filter(|end| LinkEnded::check(self.reader(), id, *end, self.now()).is_ok()) {
+            self.keep_wide(id, Wide::LinkEnd, end.0 as u128, bucket_end(last_outcome_time(end), end, BUCKETS_MIN));
         }
     }
 
@@ -228,19 +223,6 @@ impl<L: StateReader> Draft<'_, L> {
             for (outcome, number) in types.into_iter().zip(0..) {
                 self.keep(id, Kept::Outcome { proposition, has_order, number }, outcome.0, until);
             }
-        }
-    }
-
-    /// Moves a horizon to `time`, unless it is later already.
-    fn advance(&mut self, id: &ProfileId, horizon: Wide, time: Timestamp) {
-        // This command may have dropped another visitor of the slot.
-        let tag = |key: Kept| {
-            let digest = key.digest(self.reader(), id);
-            let written = self.writes.keys.iter().rfind(|(of, _, entry)| entry.digest == digest && *of == id.tenant);
-            written.map(|(_, _, entry)| entry.tag).or_else(|| key.find(self.reader(), id, self.now()))
-        };
-        if horizon.read(tag).is_none_or(|ms| (ms as i64) < time.0) {
-            self.keep_wide(id, horizon, time.0 as u128, bucket_end(last_outcome_time(time), time, BUCKETS_MIN));
         }
     }
 
@@ -268,8 +250,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Removes the contacts that dropped profiles of `id` have left, and returns those that have not expired.
     pub(crate) fn take_contacts(&mut self, id: &ProfileId) -> Vec<Contact> {
         let now = self.now();
-        let read = |index| Contact::from_bits(Wide::Contact(index).read(|key| key.find(self.reader(), id, now))?);
-        let mut contacts: Vec<Contact> = (0..u32::MAX).map_while(read).collect();
+        let mut contacts = Contact::stored(self.reader(), id, now);
 
         // A key that is written again keeps its later expiry, so this needs no room.
         for (_, index) in contacts.iter().zip(0..) {
@@ -277,10 +258,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         // A restored backup can have the keys of an id that was erased since.
-        let reader = self.reader();
-        let digest = || reader.share().key.digest(&id.tenant, &id.customer.0);
-        contacts
-            .retain(|contact| now < contact.expiry() && !was_erased_since(reader, &id.tenant, digest(), contact.since));
+        contacts.retain(|contact| contact.is_current(self.reader(), id, now));
         contacts
     }
 
@@ -301,12 +279,7 @@ impl<L: StateReader> Draft<'_, L> {
         proposition: PropositionFact,
     ) {
         let own = || KeptOutcomes::find(self.reader(), id, proposition.id(), self.now());
-        let unnamed = || {
-            let facts = &mut profile.interactions.as_mut()?.offers;
-            facts.link_dropped(&proposition, respond.outcome == IMPRESSION).then(KeptOutcomes::default)
-        };
-
-        if let Some(kept) = respond.kept.as_deref().cloned().or_else(own).or_else(unnamed) {
+        if let Some(kept) = respond.kept.as_deref().cloned().or_else(own) {
             kept.restore(&mut profile.interactions.get_or_insert_default().offers, proposition);
         }
     }

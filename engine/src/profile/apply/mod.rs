@@ -37,7 +37,6 @@ use crate::limits::{
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::merging::Unmergeable;
-use crate::profile::command::trust::Caller;
 use crate::profile::command::{DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardOp};
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::records::LogRecord;
@@ -326,8 +325,8 @@ fn run<L: StateReader>(
         }
         ShardOp::PatchProfile { tenant, customer, patch } => draft.patch(tenant, customer, patch)?,
         ShardOp::PatchProfiles(table) => draft.patch_all(table)?,
-        ShardOp::Tick => lapse(draft, draft.now(), &command.caller),
-        ShardOp::Lapse(through) => lapse(draft, draft.now().min(*through), &command.caller),
+        ShardOp::Tick => lapse(draft, draft.now()),
+        ShardOp::Lapse(through) => lapse(draft, draft.now().min(*through)),
         ShardOp::Fence(to) => draft.writes.fence = Some(*to),
         ShardOp::Level(to) => draft.writes.level = Some(*to),
         ShardOp::Escrow { generation, messages } => receive_all(draft, *generation, messages),
@@ -379,15 +378,14 @@ fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messag
 }
 
 /// Removes expired data from the profiles and accounts that were due by `through`.
-fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp, caller: &Caller) {
+fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) {
     draft.writes.lapsed_through = Some(through);
-    let room = caller.evictions.as_deref().cloned().unwrap_or_default();
 
     let due = draft.reader().due(through);
     for id in due.profiles {
         if draft.reader().profile(&id).as_deref().and_then(Profile::expiry).is_some_and(|expiry| expiry <= draft.now())
         {
-            draft.drop_visitor(id, &room);
+            draft.drop_visitor(id);
         } else {
             let profile = draft.open_profile(&id);
             draft.store_profile(id, profile);

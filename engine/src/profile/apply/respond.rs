@@ -10,6 +10,7 @@ use crate::keys::{CapKey, Micros, OfferKey};
 use crate::model::settings::Sentiment;
 use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::fact_quota::Write;
+use crate::profile::apply::kept::KeptOutcomes;
 use crate::profile::apply::linking::places::Move;
 use crate::profile::apply::linking::{Joined, Spare};
 use crate::profile::apply::{Outcome, Refusal, Responded};
@@ -89,7 +90,7 @@ impl<L: StateReader> Draft<'_, L> {
         let now = self.now();
         let repeat = is_repeat(profile, respond)
             || self.is_repeated_by_page(profile, respond)
-            || self.confirms_dropped(profile, respond);
+            || self.confirm_dropped(profile, respond);
         let mut answer = Responded { repeat, ..Responded::default() };
 
         // A page can repeat an outcome at will, so experiments hear it once for each offer and day.
@@ -138,11 +139,19 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(answer)
     }
 
-    /// Returns true for a view without a decision whose impression a dropped visitor's outcome has implied already.
-    fn confirms_dropped(&self, profile: &mut Profile, respond: &Respond) -> bool {
-        let is_unnamed_view = respond.outcome == IMPRESSION && respond.proposition.is_none() && !respond.withheld;
-        let history = profile.interactions.as_mut().filter(|_| is_unnamed_view);
-        history.is_some_and(|history| history.offers.confirm_dropped(respond.fact(self.origin(), self.now())))
+    /// Lets a view confirm an impression that a dropped visitor's outcome has implied. Returns true if it does.
+    fn confirm_dropped(&self, profile: &mut Profile, respond: &Respond) -> bool {
+        if respond.outcome != IMPRESSION || respond.withheld || profile.offer_facts().contacts().is_empty() {
+            return false;
+        }
+
+        let facts = &mut profile.interactions.get_or_insert_default().offers;
+        let named = respond.named_proposition(self.now());
+        let is_confirmed = facts.confirm_dropped(respond.fact(self.origin(), self.now()), named);
+        if let Some(proposition) = named.filter(|_| is_confirmed) {
+            KeptOutcomes::default().restore(facts, proposition);
+        }
+        is_confirmed
     }
 
     /// Returns true for a page's click without a token, or its view that finds no proposition, after another such

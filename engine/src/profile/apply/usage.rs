@@ -12,6 +12,7 @@ use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::{Evictions, Trust};
 use crate::profile::command::{MergeStep, ShardOp};
+use crate::profile::ledger::contact::Contact;
 use crate::profile::ledger::facts::Order;
 use crate::profile::slots::SLOTS;
 use crate::profile::state::Profile;
@@ -23,6 +24,8 @@ use crate::time::Timestamp;
 /// The bytes that a decision without an API key needs for its outcomes. A new profile with three impressions takes
 /// about half as much.
 const IMPRESSION_BYTES: u64 = 2_048;
+/// The entries of `visitorOutcomes` that a visitor's proposition and its impression reserve.
+const IMPRESSION_KEYS: u64 = 2 * Contact::KEYS as u64;
 
 /// Returns the length and the limit of each part of a profile that refuses calls when it is full.
 fn lengths(profile: &Profile, priority: Priority, names: &Names<'_>) -> [(usize, usize); 12] {
@@ -75,7 +78,7 @@ pub enum Pressure {
     None,
     /// Visitor data may not grow: each new visitor evicts another.
     Tight,
-    /// Calls without an API key store nothing new, except opt-outs.
+    /// Calls without an API key get no offers. They store only opt-outs, visitors, and the outcomes of visitors' decisions.
     Scarce,
     /// Calls with an API key store no new customers, attributes, segments or rows either, except opt-outs.
     /// Calls without an API key cannot store the opt-outs of new visitors.
@@ -89,6 +92,11 @@ impl ShardOp {
         matches!(self, ShardOp::Event(_))
             || matches!(self, ShardOp::Respond(respond) if respond.client_time.is_some())
             || matches!(self, ShardOp::PatchProfile { patch, .. } if patch.as_of.is_some())
+    }
+
+    /// Returns true for an outcome that names its decision.
+    fn names_decision(&self) -> bool {
+        matches!(self, ShardOp::Respond(respond) if respond.proposition.is_some())
     }
 
     /// Returns the order that an outcome or an event reports or refunds.
@@ -199,7 +207,9 @@ impl Allowance<'_> {
         let is_refund = op.order().is_some_and(Order::is_refund);
         let priority = if has_key && is_refund && is_known() { Priority::OptOut } else { priority };
         let before = reader.usage(tenant);
-        let limit = |table| self.limit(table, priority, has_key);
+        // Decisions for visitors stop before outcomes do, so that the offers that were shown still count.
+        let uses_reserve = |table| table == VisitorOutcomes && matches!(op, ShardOp::Respond(_) | ShardOp::Event(_));
+        let limit = |table| self.limit(table, if uses_reserve(table) { Priority::OptOut } else { priority }, has_key);
         let names = writes.texts.as_deref().map(|(_, fresh)| fresh.names.len() as u64).filter(|count| *count > 0);
         let names = names.map(|count| before[Names] + count);
         if names.is_some_and(|names| names > self.limit(Names, Priority::Data, has_key)) {
@@ -218,13 +228,13 @@ impl Allowance<'_> {
         let mut after = before;
         writes.keys.iter().for_each(|(_, kind, _)| after[kind.table()] += 1);
         // A page's write counts even if its key has no room, unless its retry would then count again.
-        let drops_keys = !self.has_room_for(SiteOutcomeKeys, reader, tenant);
+        let drops_keys = !self.has_room_for_site_keys(reader, tenant);
         let drops_key = drops_keys && after[SiteOutcomeKeys] > before[SiteOutcomeKeys];
         if drops_key && op.needs_site_key() {
             return Err(Refusal::QuotaExceeded(SiteOutcomeKeys));
         }
         after[SiteOutcomeKeys] = before[SiteOutcomeKeys];
-        // Only a drop adds to this table. Other writes clear its entries.
+        // Only a drop adds keys to this table, and the visitor's facts have reserved those.
         after[VisitorOutcomes] = before[VisitorOutcomes];
         for (id, profile) in &writes.profiles {
             after.replace(&id.customer.0, reader.profile(id).as_deref(), profile);
@@ -236,6 +246,10 @@ impl Allowance<'_> {
         if op.order().is_none() && !matches!(op, ShardOp::Past(_)) {
             after[VisitorOrderBytes] = before[VisitorOrderBytes];
         }
+        // An opt-out or a refund must not wait for room for its outcome.
+        if priority == Priority::OptOut {
+            after[VisitorOutcomes] = before[VisitorOutcomes];
+        }
 
         let grows = |table| after[table] > before[table];
         let is_full = |table| if has_key { before[table] >= limit(table) } else { after[table] > limit(table) };
@@ -243,20 +257,15 @@ impl Allowance<'_> {
             return Err(Refusal::QuotaExceeded(table));
         }
 
-        // The outcomes of a claimed id are kept even without room, so the id must get no more of them.
-        let has_room = self.has_room_for(VisitorOutcomes, reader, tenant);
-        let is_claimed = |(id, profile): &(ProfileId, Profile)| profile.visitor.is_some() && !id.customer.is_visitor();
-        if !has_room && !has_key && priority != Priority::OptOut && writes.profiles.iter().any(is_claimed) {
-            return Err(Refusal::QuotaExceeded(VisitorOutcomes));
-        }
-
+        let is_new = || writes.profiles.iter().any(|(id, _)| reader.profile(id).is_none());
+        let is_awaited = op.names_decision() && self.pressure < Pressure::Low;
         let needs_memory = match (priority, has_key) {
             (Priority::OptOut, true) => false,
-            (Priority::OptOut, false) | (Priority::Traffic, true) => grows(Profiles),
+            (Priority::OptOut, false) => grows(Profiles),
+            (Priority::Traffic, true) => grows(Profiles) || grows(VisitorOutcomes) && is_new(),
             (_, true) => grows(ProfileBytes) || grows(VisitorOrderBytes),
-            (_, false) => refusing().any(grows),
+            (_, false) => refusing().any(|table| grows(table) && !(table == VisitorOutcomes && is_awaited)),
         };
-        let is_new = || writes.profiles.iter().any(|(id, _)| reader.profile(id).is_none());
         if !has_key && self.pressure == Pressure::Low && grows(VisitorOptOuts) && is_new() {
             return Err(Refusal::QuotaExceeded(VisitorOptOuts));
         }
@@ -297,11 +306,7 @@ impl Allowance<'_> {
             }
         }
 
-        if !drops_key && visitors.is_empty() {
-            return Ok(None);
-        }
-        let without_room = if has_room { Vec::new() } else { vec![tenant.clone()] };
-        Ok(Some(Evictions { visitors, drops_keys, without_room }))
+        Ok((drops_key || !visitors.is_empty()).then_some(Evictions { visitors, drops_keys }))
     }
 
     /// Refuses a table of profiles that comes near a quota, where each row must be judged by itself.
@@ -314,8 +319,9 @@ impl Allowance<'_> {
         if has_room { Ok(()) } else { Err(Refusal::NeedsSingleRows) }
     }
 
-    /// Returns true if there is room in a key table that refuses no write: `siteOutcomeKeys` or `visitorOutcomes`.
-    pub fn has_room_for(&self, table: ShardTable, reader: View<'_>, tenant: &TenantId) -> bool {
+    /// Returns true if there is room in `siteOutcomeKeys`. Without it, most writes of pages count without their key.
+    pub fn has_room_for_site_keys(&self, reader: View<'_>, tenant: &TenantId) -> bool {
+        let table = ShardTable::SiteOutcomeKeys;
         reader.usage(tenant)[table] < self.share(table) && self.pressure < Pressure::Scarce
     }
 
@@ -323,9 +329,8 @@ impl Allowance<'_> {
     /// could be shown beyond their soft caps.
     ///
     /// # Errors
-    /// [`Refusal::ProfileFull`] if the profile has too many facts. [`Refusal::QuotaExceeded`] if a web page asks for a
-    /// customer, and pages have used up their share of the tenant's quota. A visitor evicts other visitors instead,
-    /// but a claimed id also needs room in `visitorOutcomes`.
+    /// [`Refusal::ProfileFull`] if the profile has too many facts. [`Refusal::QuotaExceeded`] if a web page asks, and
+    /// pages have used up their share of the tenant's quota or of the memory.
     pub fn check_room_for_impression(
         &self,
         reader: View<'_>,
@@ -347,19 +352,21 @@ impl Allowance<'_> {
             }
         }
 
-        let is_visitor = || profile.map_or(id.customer.is_visitor() || trust.is_anonymous(), |of| of.visitor.is_some());
         if trust == Trust::Key {
             return Ok(());
         }
-        if is_visitor() {
-            let table = ShardTable::VisitorOutcomes;
-            let has_room = id.customer.is_visitor() || self.has_room_for(table, reader, &id.tenant);
-            return if has_room { Ok(()) } else { Err(Refusal::QuotaExceeded(table)) };
+        if self.pressure >= Pressure::Scarce {
+            return Err(Refusal::QuotaExceeded(ShardTable::ProfileBytes));
         }
 
         let used = reader.usage(&id.tenant);
         let is_full = |table, more| used[table] + more > self.limit(table, Priority::Traffic, false);
-        if self.pressure >= Pressure::Scarce || is_full(ShardTable::ProfileBytes, IMPRESSION_BYTES) {
+        if profile.map_or(id.customer.is_visitor() || trust.is_anonymous(), |of| of.visitor.is_some()) {
+            let table = ShardTable::VisitorOutcomes;
+            return if is_full(table, IMPRESSION_KEYS) { Err(Refusal::QuotaExceeded(table)) } else { Ok(()) };
+        }
+
+        if is_full(ShardTable::ProfileBytes, IMPRESSION_BYTES) {
             return Err(Refusal::QuotaExceeded(ShardTable::ProfileBytes));
         }
         if profile.is_none() && is_full(ShardTable::Profiles, 1) {

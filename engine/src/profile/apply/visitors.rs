@@ -190,21 +190,21 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Drops the visitors and keys that the leader has chosen.
     pub(crate) fn evict(&mut self, tenant: &TenantId, evictions: &Evictions) {
-        if evictions.drops_keys {
-            self.writes.keys.retain(|(_, kind, _)| *kind != KeyKind::SiteOutcome);
-        }
         for customer in &evictions.visitors {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
             let is_written = self.writes.profiles.iter().any(|(written, _)| *written == id);
             if !is_written && self.reader().profile(&id).as_deref().and_then(Profile::expiry).is_some() {
-                self.drop_visitor(id, evictions);
+                self.drop_visitor(id);
             }
+        }
+        if evictions.drops_keys {
+            self.writes.keys.retain(|(_, kind, _)| *kind != KeyKind::SiteOutcome);
         }
     }
 
     /// Deletes a visitor's data, except unexpired opt-outs and orders. Releases the visitor's reserved units,
     /// and keeps the visitor's results in the totals of experiments.
-    pub(crate) fn drop_visitor(&mut self, id: ProfileId, room: &Evictions) {
+    pub(crate) fn drop_visitor(&mut self, id: ProfileId) {
         let mut profile = self.open_profile(&id);
         let now = self.now();
         unlink(&mut profile, now);
@@ -212,10 +212,8 @@ impl<L: StateReader> Draft<'_, L> {
         history.give_back(self, |_| true);
 
         let link_end = history.merges.link_end(now).filter(|end| !keeps_link_end(*end, now));
-        self.keep_outcomes(&id, &history.offers, link_end, !room.without_room.contains(&id.tenant));
-        if !room.drops_keys {
-            self.close_counted_days(&id, &history);
-        }
+        self.keep_outcomes(&id, &history.offers, link_end);
+        self.close_counted_days(&id, &history);
 
         let opt_out_expiry = profile.visitor.as_deref().map_or(now, Visitor::opt_out_expiry);
         let kept = history.after_drop(now, opt_out_expiry);

@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use crate::keys::{CustomerId, SiteRowKey, TenantId};
+use crate::keys::{CustomerId, SiteRowKey};
 use crate::model::settings::SourceKind;
 use crate::profile::command::planning::Plan;
 use crate::time::Day;
@@ -70,6 +70,4 @@ pub struct Evictions {
     pub visitors: Vec<CustomerId>,
     /// True if `siteOutcomeKeys` has no room for the command's own key, or for the days on which the visitors have counted.
     pub drops_keys: bool,
-    /// The tenants whose `visitorOutcomes` has no room for visitors that are dropped. A tick can drop those of any tenant.
-    pub without_room: Vec<TenantId>,
 }

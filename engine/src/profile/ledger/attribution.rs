@@ -201,6 +201,27 @@ impl<'a> Attribution<'a> {
             || self.facts.contacts_by(self.offer, outcome.shown.at()).any(|contact| contact.was_shown)
     }
 
+    /// Lets each dropped impression without a proposition stand for the first one that the outcomes at `places` would imply.
+    fn credit_dropped_impressions(&mut self, places: &[usize]) {
+        let contacts = Vec::from_iter(self.facts.contacts_by(self.offer, Timestamp::FOREVER));
+        if contacts.is_empty() {
+            return;
+        }
+
+        let joined: BTreeSet<_> = places.iter().map(|place| self.links[*place].proposition).collect();
+        let is_unshown = |known: &&PropositionFact| {
+            let id = Some(known.id());
+            joined.contains(&id) && !self.shown.contains(&id)
+        };
+        let mut unshown = Vec::from_iter(self.facts.propositions_of(self.offer).filter(is_unshown));
+
+        for contact in contacts {
+            if let Some(place) = unshown.iter().position(|known| contact.could_show(known)) {
+                self.shown.insert(Some(unshown.remove(place).id()));
+            }
+        }
+    }
+
     /// One outcome of each proposition without a reported impression implies one. So does one of the outcomes without a
     /// proposition, unless the offer was shown before the first of them.
     fn imply(&mut self, history: &Impressions) {
@@ -211,6 +232,8 @@ impl<'a> Attribution<'a> {
         if first_unlinked.is_some_and(|link| self.was_shown_before(self.outcome(link), history)) {
             self.shown.insert(None);
         }
+
+        self.credit_dropped_impressions(&places);
 
         // An impression that counts already stays with its outcome.
         places.sort_by_key(|place| self.outcome(&self.links[*place]).booked().is_none());

@@ -20,7 +20,7 @@ const AWAITED_VIEWS_MAX: u8 = 7;
 pub struct Contact {
     /// The key of the offer.
     pub offer: OfferKey,
-    /// The channel, or [`ChannelKey::NONE`].
+    /// The channel of the propositions, or the one that the outcomes were bound to. Otherwise [`ChannelKey::NONE`].
     pub channel: ChannelKey,
     /// The time of the first dropped fact.
     pub since: Timestamp,
@@ -43,6 +43,9 @@ impl Fact for Contact {
 }
 
 impl Contact {
+    /// The number of 16-bit keys that hold a contact. No fact of a dropped visitor leaves more keys.
+    pub(crate) const KEYS: u16 = 7;
+
     /// Returns a contact without any proof, which lasts at least until `until`.
     fn new(shown: Exposure, until: Timestamp) -> Self {
         let Exposure { offer, channel, .. } = shown;
@@ -64,12 +67,27 @@ impl Contact {
         Timestamp(i64::from(self.end.0) * DAY_MS)
     }
 
+    /// Returns true if the contact stands for one impression without a proposition.
+    fn is_unlinked_impression(&self) -> bool {
+        self.was_shown && !self.was_proposed
+    }
+
+    /// Returns true if the contact stands for an impression that could have joined `proposition`. That happens if the
+    /// profile learns of the proposition only after the drop, from a token or a merge.
+    pub(crate) fn could_show(&self, proposition: &PropositionFact) -> bool {
+        let Exposure { offer, channel, .. } = proposition.shown;
+        let fits = self.channel == ChannelKey::NONE || [self.channel, ChannelKey::NONE].contains(&channel);
+        self.is_unlinked_impression() && self.offer == offer && fits && proposition.shown.at() <= self.since
+    }
+
     /// Combines the contacts of each offer and channel into one for propositions, and one for outcomes without any.
+    /// An impression without a proposition stays apart, because its time decides which proposition it can show.
     pub(crate) fn combine(contacts: impl Iterator<Item = Contact>) -> Vec<Contact> {
         let mut by_place = BTreeMap::new();
         for contact in contacts {
+            let time = contact.is_unlinked_impression().then_some(contact.since);
             let known = by_place
-                .entry((contact.offer, contact.channel, contact.was_proposed))
+                .entry((contact.offer, contact.channel, contact.was_proposed, time))
                 .or_insert(Contact { awaited_views: 0, ..contact });
             known.since = known.since.min(contact.since);
             known.end = known.end.max(contact.end);
@@ -115,7 +133,9 @@ impl OfferFacts {
 
         let outcomes = self.outcomes().iter().map(move |known| {
             let joined = known.proposition().and_then(|id| self.proposition(known.shown.offer, id));
-            let contact = joined.map_or_else(|| Contact::new(known.shown, known.until), of_proposition);
+            let channel = if known.is_bound { known.shown.channel } else { ChannelKey::NONE };
+            let unlinked = || Contact { channel, ..Contact::new(known.shown, known.until) };
+            let contact = joined.map_or_else(unlinked, of_proposition);
             let awaited_views = known.booked().is_some().into();
             Contact { was_shown: known.shows_offer(), had_outcome: known.order.is_none(), awaited_views, ..contact }
         });
@@ -127,28 +147,38 @@ impl OfferFacts {
         self.contacts().iter().filter(move |contact| contact.offer == offer && contact.since <= at)
     }
 
-    /// Lets a `view` that joins no proposition confirm an impression that a dropped outcome has implied. Returns true if it does.
-    pub(crate) fn confirm_dropped(&mut self, view: OutcomeFact) -> bool {
-        let awaits = |contact: &Contact| contact.offer == view.shown.offer && contact.awaited_views > 0;
-        let Some(index) = self.contacts.position(awaits).filter(|_| self.proposition_for(view).is_none()) else {
-            return false;
-        };
-        self.contacts.update(index, |contact| contact.awaited_views -= 1);
-        true
+    /// Returns the number of keys that a drop of these facts adds at most. The contacts have their keys already.
+    pub(crate) fn reserved_keys(&self) -> u64 {
+        (self.propositions().len() + self.outcomes().len()) as u64 * u64::from(Contact::KEYS)
     }
 
-    /// Gives a `proposition` that the profile has never had the impression of dropped outcomes that would have joined it.
-    /// A view of the proposition gets only an implied one. Returns true if there is such an impression.
-    pub(crate) fn link_dropped(&mut self, proposition: &PropositionFact, is_view: bool) -> bool {
-        let would_join = |contact: &Contact| {
-            let is_free = !contact.was_proposed && contact.was_shown && (!is_view || contact.awaited_views > 0);
-            is_free && contact.offer == proposition.shown.offer && proposition.shown.at() <= contact.since
-        };
-        let Some(index) = self.contacts.position(would_join) else { return false };
+    /// Returns the channels on which `offer` was proposed, oldest first.
+    pub fn proposed_channels(&self, offer: OfferKey) -> Vec<ChannelKey> {
+        let dropped = self.contacts_by(offer, Timestamp::FOREVER).filter(|known| known.was_proposed);
+        let stored = self.propositions_of(offer).map(|known| known.shown.channel);
+        dropped.map(|known| known.channel).chain(stored).collect()
+    }
 
-        let linked = Contact { was_proposed: true, awaited_views: 0, ..self.contacts[index] };
-        self.contacts.replace(vec![(index, None)]);
-        self.add_contacts([linked].into_iter());
+    /// Lets a `view` confirm an impression that a dropped outcome has implied. `named` is the proposition that the view
+    /// names. Returns true if it does.
+    pub(crate) fn confirm_dropped(&mut self, view: OutcomeFact, named: Option<PropositionFact>) -> bool {
+        let offer = view.shown.offer;
+        let awaits = |contact: &Contact| contact.offer == offer && contact.awaited_views > 0;
+        if !self.contacts.iter().any(awaits) {
+            return false;
+        }
+
+        let proposition = named.or_else(|| self.proposition_for(view));
+        let is_unshown = |proposition: &PropositionFact| {
+            !self.outcomes_of(offer).any(|known| known.proposition() == Some(proposition.id()) && known.shows_offer())
+        };
+        let fits = |contact: &Contact| proposition.is_none_or(|known| contact.could_show(&known) && is_unshown(&known));
+        let Some(index) = self.contacts.position(|contact| awaits(contact) && fits(contact)) else { return false };
+
+        self.contacts.update(index, |contact| {
+            contact.awaited_views -= 1;
+            contact.was_proposed |= named.is_some();
+        });
         true
     }
 

@@ -158,6 +158,24 @@ impl KeyTable {
         }
     }
 
+    /// Removes the entry of a digest from the buckets that expire before `until`. It searches one page of each.
+    pub(crate) fn remove_before(&mut self, digest: u64, until: Timestamp) {
+        let slot = Slot::of(digest);
+        self.buckets.retain(|expiry, bucket| {
+            let page = bucket.get(slot).filter(|_| *expiry < until);
+            let Some(index) = page.and_then(|page| search(page, digest).ok()) else { return true };
+
+            let bucket = Arc::make_mut(bucket);
+            let page = bucket.change(slot);
+            page.remove(index);
+            self.len -= 1;
+            if page.is_empty() {
+                bucket.remove(slot);
+            }
+            !bucket.is_empty()
+        });
+    }
+
     fn page_mut(&mut self, until: Timestamp, slot: Slot) -> &mut Vec<Packed> {
         Arc::make_mut(self.buckets.entry(until).or_default()).change(slot)
     }

@@ -471,7 +471,8 @@ impl StateReader for View<'_> {
         usage[ShardTable::ReportBytes] = committed[ShardTable::ReportBytes];
         for kind in KeyKind::ALL {
             let pending = self.overlay.keys.get(&(tenant.clone(), kind)).map_or(0, BTreeMap::len);
-            usage[kind.table()] = committed[kind.table()] + pending as u64;
+            let stored = self.base.tenant(tenant).map_or(0, |tenant| tenant.keys[kind as usize].len());
+            usage[kind.table()] += stored + pending as u64;
         }
         usage
     }

@@ -643,7 +643,7 @@ impl StateReader for ShardState {
         let mut usage = tenant.usage;
         usage.add_texts(&tenant.symbols);
         usage[ShardTable::ReportBytes] = tenant.report.bytes();
-        KeyKind::ALL.into_iter().for_each(|kind| usage[kind.table()] = tenant.keys[kind as usize].len());
+        KeyKind::ALL.into_iter().for_each(|kind| usage[kind.table()] += tenant.keys[kind as usize].len());
         usage
     }
 

@@ -32,7 +32,7 @@ impl IndexMut<ShardTable> for Usage {
 }
 
 impl Usage {
-    /// Returns about how much memory the profiles and keys take, in bytes.
+    /// Returns about how much memory the profiles and keys take, in bytes. Includes the keys that visitors have reserved.
     pub fn bytes(&self) -> u64 {
         let keys: u64 = KeyKind::ALL.into_iter().map(|kind| self[kind.table()]).sum();
         let profiles = [
@@ -59,30 +59,32 @@ impl Usage {
 
 /// Returns the amounts that a profile counts toward its tenant's storage quotas, such as the number of profiles and
 /// their bytes. A visitor's profile counts toward the quotas for visitors.
-fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 4] {
+fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 5] {
     use ShardTable::{
-        DecisionKeyBytes, ProfileBytes, Profiles, VisitorBytes, VisitorOptOuts, VisitorOrderBytes, Visitors,
+        DecisionKeyBytes, ProfileBytes, Profiles, VisitorBytes, VisitorOptOuts, VisitorOrderBytes, VisitorOutcomes,
+        Visitors,
     };
     const NOTHING: (ShardTable, u64) = (Profiles, 0);
     if profile.is_suppression() {
-        return [(ProfileBytes, profile.weight() as u64), NOTHING, NOTHING, NOTHING];
+        return [(ProfileBytes, profile.weight() as u64), NOTHING, NOTHING, NOTHING, NOTHING];
     }
 
     let count = u64::from(profile.has_data());
     let bytes = count * profile.resident_bytes(customer) as u64;
     let keyed = profile.keyed_bytes();
     if profile.visitor.is_none() {
-        return [(Profiles, count), (ProfileBytes, bytes - keyed), (DecisionKeyBytes, keyed), NOTHING];
+        return [(Profiles, count), (ProfileBytes, bytes - keyed), (DecisionKeyBytes, keyed), NOTHING, NOTHING];
     }
 
     let opt_outs = (VisitorOptOuts, profile.own_opt_outs().len().div_ceil(OPT_OUTS_PER_ENTRY) as u64);
     let visitors = (Visitors, if profile.is_dropped() { 0 } else { count });
 
-    // What stays of the profile counts from its first order on, so that an eviction needs no room.
+    // What stays after a drop counts from the start, so that an eviction needs no room.
+    let outcomes = (VisitorOutcomes, profile.offer_facts().reserved_keys());
     let orders = profile.interactions.as_ref().map(|history| &history.orders).filter(|orders| !orders.is_empty());
     let staying = orders.map_or(0, |orders| (DROPPED_PROFILE_BYTES + customer.len() + orders.weight()) as u64);
 
     // Without orders, only a sign-in or an erasure makes a profile outlast its visitor.
     let rest = if profile.is_dropped() && staying == 0 { ProfileBytes } else { VisitorBytes };
-    [visitors, (rest, bytes.saturating_sub(staying)), (VisitorOrderBytes, staying), opt_outs]
+    [visitors, (rest, bytes.saturating_sub(staying)), (VisitorOrderBytes, staying), outcomes, opt_outs]
 }

@@ -302,44 +302,44 @@ async fn a_refund_after_an_eviction_and_a_sign_in_does_not_make_the_impression_c
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_visitor_who_is_dropped_without_room_has_only_the_earlier_decisions_refused() {
+async fn a_full_table_refuses_a_visitors_new_outcomes_and_forgets_none() {
     for (is_evicted, signs_in) in [(true, false), (true, true), (false, false), (false, true)] {
         let shop = Shop::open().await;
-        set_quota(&shop, "visitorOutcomes", 0).await;
         let decision = shop.recommend(DEVICE).await;
         shop.post("respond", outcome_of(&decision, "click", "1")).await;
-        shop.node.clock.advance(Duration::from_millis(1));
-        let later = shop.recommend(DEVICE).await;
+        set_quota(&shop, "visitorOutcomes", 0).await;
 
         if is_evicted {
             evict(&shop).await
         } else {
             wait_days(&shop, 31).await
         }
+
+        let again = outcome_of(&decision, "click", "2");
         if signs_in {
             link(&shop, DEVICE, "ann").await;
+        } else {
+            let refusal = shop.node.call("POST", "/api/v1/respond", &again.to_string()).await;
+            assert!(refusal.status == 409 && refusal.json().to_string().contains("visitorOutcomes"), "{refusal:?}");
+            set_quota(&shop, "visitorOutcomes", 1_000).await;
         }
 
-        let refusal = shop.node.call("POST", "/api/v1/respond", &outcome_of(&decision, "click", "2").to_string()).await;
-        assert!(refusal.status == 404 && refusal.json().to_string().contains("visitorOutcomes"), "{refusal:?}");
-        shop.post("respond", outcome_of(&later, "click", "3")).await;
-        assert_eq!(impressions_and_clicks(&shop).await, [2, 2], "{is_evicted}, {signs_in}");
+        assert_eq!(shop.post("respond", again).await["repeat"], true);
+        assert_eq!(impressions_and_clicks(&shop).await, [1, 1], "{is_evicted}, {signs_in}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refund_does_not_bring_back_a_proposition_whose_later_outcomes_had_no_room() {
+async fn a_full_table_of_visitors_outcomes_accepts_a_refund() {
     let shop = Shop::open().await;
     let decision = shop.recommend(DEVICE).await;
     let order = |key| with(outcome_of(&decision, "conversion", key), json!({"orderId": "1", "conversionValue": 50}));
     shop.post("respond", order("first")).await;
-    evict(&shop).await;
-    shop.post("respond", outcome_of(&decision, "click", "1")).await;
     set_quota(&shop, "visitorOutcomes", 0).await;
     wait_days(&shop, 31).await;
 
     shop.post("respond", with(order("refund"), json!({"refundId": "r", "conversionValue": -20}))).await;
-    assert_eq!(status(&shop, "POST", "respond", outcome_of(&decision, "click", "2")).await, 404);
+    assert_eq!(report(&shop).await["revenue"], 30);
 }
 
 #[tokio::test(start_paused = true)]

@@ -205,3 +205,34 @@ async fn a_pages_order_that_overtakes_its_sign_in_converts_with_the_merge() {
         assert_eq!(shop.rows("from=2026-06-01", &["conversions", "revenue"]).await, expected, "{claim}, {device}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn on_a_site_with_two_channels_an_order_that_overtakes_its_sign_in_gets_the_channel_of_its_device() {
+    for is_expired in [false, true] {
+        let shop = Shop::tracking(json!([])).await;
+        let mail = json!({"channelId": "email", "status": "active", "contentType": "text", "content": "Hi"});
+        let creatives =
+            ["Bike", "Hello"].map(|offer| with(json!({"name": format!("{offer} mail"), "offerId": offer}), &mail));
+        let second_channel = json!({
+            "placements": [{"name": "Inbox", "channelId": "email"}],
+            "creatives": creatives,
+            "activities": [{"name": "Inbox", "collectionId": "All", "placementId": "Inbox", "fallbackOfferId": "Hello"}],
+        });
+        shop.node.ok("POST", "/api/v1/import?wait=all", &second_channel.to_string()).await;
+        let slots = json!({"slots": [{"activityId": "Hero"}, {"activityId": "Inbox"}]});
+        shop.node.ok("PUT", "/api/v1/sites/Web?wait=all", &slots.to_string()).await;
+
+        shop.show_bike(json!({"visitor": "eve"})).await;
+        if is_expired {
+            shop.node.clock.advance(Duration::from_hours(31 * 24));
+            tokio::time::sleep(Duration::from_secs(30)).await;
+        }
+
+        let properties = json!({"order_id": "1", "total": 80, "promotion_id": "Bike"});
+        let message = track(&shop.token("Web", json!({})).await, "Order Completed", properties);
+        assert_eq!(shop.as_page(&[with(message, &json!({"anonymousId": "eve"}))]).await, ALL_ACCEPTED);
+
+        shop.node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "visitor:web:eve"}"#).await;
+        assert_eq!(shop.rows("from=2026-06-01", &["conversions", "revenue"]).await, json!([[1, 80]]), "{is_expired}");
+    }
+}

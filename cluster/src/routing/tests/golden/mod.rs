@@ -213,6 +213,7 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::MovedOrders { customer: customer("c"), into: customer("d") }),
         lookup(Lookup::Customer(9)),
         lookup(Lookup::Kept { customer: customer("c"), proposition: (DecisionId(9), 1), at: Timestamp(5) }),
+        lookup(Lookup::Channels { customer: customer("c"), offer: OfferKey(3) }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
         lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token(SiteRowKey(2)) }),
@@ -378,6 +379,7 @@ fn name_of(answer: &Result<PeerAnswer, Error>) -> &'static str {
                 ShardAnswer::CodeOwners(_) => "code owners",
                 ShardAnswer::MovedOrders(_) => "moved orders",
                 ShardAnswer::Kept(_) => "kept outcomes",
+                ShardAnswer::Channels(_) => "channels",
             },
         },
         Err(error) => match error {
@@ -403,7 +405,7 @@ fn name_of(answer: &Result<PeerAnswer, Error>) -> &'static str {
             Error::Order(_) => "refund",
             Error::ProfileFull => "profile full",
             Error::Forwarded { .. } => "forwarded",
-            Error::Forgotten(_) => "forgotten",
+            Error::LinkEnded => "link ended",
             Error::NeedsKeptOutcomes => "needs kept outcomes",
         },
     }
@@ -500,6 +502,7 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         )),
         of_shard(ShardAnswer::MovedOrders(Vec::new())),
         of_shard(ShardAnswer::Kept(Ok(Some(Default::default())))),
+        of_shard(ShardAnswer::Channels(vec![ChannelKey(2)])),
         of_shard(ShardAnswer::Transfer(Box::default())),
         of_shard(ShardAnswer::Arriving(Some(Arriving::Received))),
         Err(Error::Partial {
@@ -529,7 +532,7 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         Err(Error::Order(proffer_engine::profile::ledger::contribution::OrderError::OrderWithoutValue)),
         Err(Error::ProfileFull),
         Err(Error::Forwarded { slot: Slot(6) }),
-        Err(Error::Forgotten(proffer_engine::profile::apply::kept::Forgotten::NoRoom)),
+        Err(Error::LinkEnded),
         Err(Error::NeedsKeptOutcomes),
         Ok(PeerAnswer::Decided(Box::new(decided()))),
         Ok(PeerAnswer::Called(

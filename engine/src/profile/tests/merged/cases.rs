@@ -518,7 +518,7 @@ fn a_device_knows_an_earlier_users_link_after_an_eviction_an_aborted_merge_and_e
         let forget = Merge { tenant, customer, merge: MergeId(2), step: MergeStep::Forget };
         let mut draft = Draft::new(&state, now);
         match case {
-            "evicted" => draft.drop_visitor(id(DEVICE), &Default::default()),
+            "evicted" => draft.drop_visitor(id(DEVICE)),
             "aborted" => draft.merge(&Merge { step: MergeStep::Reopen, ..forget.clone() }).unwrap(),
             "user erased" => draft.merge(&forget).unwrap(),
             _ => draft.erase(id(DEVICE)),
