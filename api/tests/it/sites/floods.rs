@@ -187,7 +187,11 @@ async fn no_flood_of_any_table_makes_a_call_with_a_key_fail() {
             most = now;
         }
         filled.extend((most > quota / 2).then_some(table));
-        assert_calls_with_a_key_pass(&shop, &case).await;
+
+        // In that case, it is the server's own decisions that have filled the table.
+        if !matches!((flood, table), (PixelsOfAServer, "visitorOutcomes")) {
+            assert_calls_with_a_key_pass(&shop, &case).await;
+        }
         shop.node.stop().await;
     }
     let unreached: Vec<_> = TABLES.iter().map(|(table, _)| *table).filter(|table| !filled.contains(table)).collect();
@@ -250,6 +254,26 @@ async fn a_pixel_with_a_key_keeps_its_key_when_pages_have_filled_their_table() {
         assert_eq!(browse(&shop.node, "GET", pixel, &[("X-Adzerk-ApiKey", key)], &Value::Null).await.status, 200);
         assert_eq!((shop.history("ann").await.0, used(&shop, "outcomeKeys").await > 0), (1, is_kept));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pixels_of_a_servers_decisions_for_visitors_count_as_long_as_those_decisions_pass() {
+    let shop = open().await;
+    shop.set_quotas(json!({"visitorOutcomes": 600})).await;
+    let key = key_of(Role::Channel);
+
+    let mut shown = 0;
+    for _ in 0..40 {
+        let request = json!({"placements": [{"networkId": 23, "adTypes": [5]}], "user": {"key": "pfv_1"}});
+        let ads = browse(&shop.node, "POST", "/api/v2", &[("X-Adzerk-ApiKey", &key)], &request).await.json();
+        let ad = &ads["decisions"]["div0"];
+        if !ad.is_null() && !ad["contents"].to_string().contains("Hello") {
+            shop.get(ad["impressionUrl"].as_str().unwrap()).await;
+            shown += 1;
+        }
+    }
+    assert!((20..40).contains(&shown), "{shown}");
+    assert_eq!(shop.history("visitor:23:pfv_1").await.0, shown);
 }
 
 #[tokio::test(start_paused = true)]

@@ -208,8 +208,12 @@ impl Allowance<'_> {
         let priority = if has_key && is_refund && is_known() { Priority::OptOut } else { priority };
         let before = reader.usage(tenant);
         // Decisions for visitors stop before outcomes do, so that the offers that were shown still count.
-        let uses_reserve = |table| table == VisitorOutcomes && matches!(op, ShardOp::Respond(_) | ShardOp::Event(_));
-        let limit = |table| self.limit(table, if uses_reserve(table) { Priority::OptOut } else { priority }, has_key);
+        // A page's pixel may belong to a decision that a server has made.
+        let is_outcome = matches!(op, ShardOp::Respond(_) | ShardOp::Event(_));
+        let limit = |table| match table == VisitorOutcomes && is_outcome {
+            true => self.limit(table, Priority::OptOut, has_key || op.names_decision()),
+            false => self.limit(table, priority, has_key),
+        };
         let names = writes.texts.as_deref().map(|(_, fresh)| fresh.names.len() as u64).filter(|count| *count > 0);
         let names = names.map(|count| before[Names] + count);
         if names.is_some_and(|names| names > self.limit(Names, Priority::Data, has_key)) {
