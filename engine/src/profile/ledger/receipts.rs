@@ -106,12 +106,13 @@ struct Batch {
     /// The time of the last of the imports.
     imported_at: Timestamp,
     scope: u32,
+    /// Marked as imported, like those of the profile, so that the two lists can share their memory.
     impressions: Impressions,
 }
 
 /// Returns the digest of a line that has nothing but the time and the place of this impression.
 pub(crate) fn plain_digest(seen: Exposure) -> u64 {
-    xxh3_64(&codec::encode(&seen.in_category(None)))
+    xxh3_64(&codec::encode(&seen.without_import_mark().in_category(None)))
 }
 
 impl Batch {
@@ -121,7 +122,7 @@ impl Batch {
             at: seen.at(),
             export: None,
             scope: Some(self.scope),
-            stored: Stored::Impression(seen.moved_to(Timestamp(0)), None),
+            stored: Stored::Impression(seen.without_import_mark().moved_to(Timestamp(0)), None),
             caps: Vec::new(),
             feeds: Vec::new(),
         };
@@ -254,7 +255,7 @@ impl Receipts {
 
             let batch = &mut table.batches[place];
             batch.imported_at = batch.imported_at.max(new.imported_at);
-            return batch.impressions.insert(seen);
+            return batch.impressions.insert(seen.imported());
         }
 
         let offset = table.bytes.len() as u32;
@@ -415,5 +416,37 @@ impl Receipts {
     /// Returns the size of the receipts in memory, in bytes.
     pub(crate) fn weight(&self) -> usize {
         self.sizes().weight
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
+    use crate::profile::records::Dimensions;
+
+    #[test]
+    fn the_receipts_of_a_first_import_share_all_that_the_profile_has_sealed() {
+        let batch = Batch { imported_at: Timestamp(0), scope: 1, impressions: Impressions::default() };
+        let mut receipts = Receipts::default();
+        let mut impressions = Impressions::default();
+
+        for hour in 0..300 {
+            let place = Dimensions {
+                offer: OfferKey(hour % 7),
+                category: None,
+                creative: CreativeKey::NONE,
+                channel: ChannelKey::NONE,
+                placement: PlacementKey::NONE,
+            };
+            let seen = place.at(Timestamp(i64::from(hour) * HOUR_MS));
+            receipts.insert(plain_digest(seen), &batch.receipt(seen));
+            impressions.insert(seen.imported());
+            assert_eq!(receipts.get(plain_digest(seen), seen.at()), Some(batch.receipt(seen)));
+        }
+
+        assert!(!receipts.batches()[0].impressions.shares_sealed(&impressions));
+        receipts.shrink_to_fit(&impressions);
+        assert!(receipts.batches()[0].impressions.shares_sealed(&impressions));
     }
 }

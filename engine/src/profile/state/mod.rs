@@ -144,6 +144,11 @@ impl Exposure {
         self.pack(self.unpack() | IMPORTED)
     }
 
+    /// Reverses [`Exposure::imported`].
+    pub(crate) fn without_import_mark(self) -> Self {
+        self.pack(self.unpack() & !IMPORTED)
+    }
+
     pub(crate) fn is_imported(&self) -> bool {
         self.unpack() & IMPORTED != 0
     }

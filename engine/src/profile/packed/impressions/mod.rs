@@ -194,6 +194,11 @@ impl Impressions {
         }
     }
 
+    /// Returns true if both lists have their sealed impressions in the same memory, or have none. O(1).
+    pub(crate) fn shares_sealed(&self, other: &Impressions) -> bool {
+        self.sealed.as_ref().map(Arc::as_ptr) == other.sealed.as_ref().map(Arc::as_ptr)
+    }
+
     /// Saves memory by sharing what `other` has sealed too, unless a clone shares this list. O(impressions).
     pub(crate) fn share_chunks(&mut self, other: &Impressions) {
         let Some(sealed) = self.sealed.as_mut().and_then(Arc::get_mut) else { return };
@@ -390,7 +395,7 @@ impl FromIterator<Exposure> for Impressions {
 /// Two lists are equal if they have the same impressions, wherever their chunks end.
 impl PartialEq for Impressions {
     fn eq(&self, other: &Self) -> bool {
-        if self.sealed.as_ref().map(Arc::as_ptr) == other.sealed.as_ref().map(Arc::as_ptr) {
+        if self.shares_sealed(other) {
             return self.open == other.open;
         }
         self.iter().eq(other.iter())
