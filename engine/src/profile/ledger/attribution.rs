@@ -201,7 +201,8 @@ impl<'a> Attribution<'a> {
             || self.facts.contacts_by(self.offer, outcome.shown.at()).any(|contact| contact.was_shown)
     }
 
-    /// Lets each dropped impression without a proposition stand for the first one that the outcomes at `places` would imply.
+    /// Lets each dropped impression without a proposition stand for one that the outcomes at `places` would imply.
+    /// It takes the latest proposition that fits, because it would pass to another one if its own expired first.
     fn credit_dropped_impressions(&mut self, places: &[usize]) {
         let contacts = Vec::from_iter(self.facts.contacts_by(self.offer, Timestamp::FOREVER));
         if contacts.is_empty() {
@@ -216,7 +217,7 @@ impl<'a> Attribution<'a> {
         let mut unshown = Vec::from_iter(self.facts.propositions_of(self.offer).filter(is_unshown));
 
         for contact in contacts {
-            if let Some(place) = unshown.iter().position(|known| contact.could_show(known)) {
+            if let Some(place) = unshown.iter().rposition(|known| contact.could_show(known)) {
                 self.shown.insert(Some(unshown.remove(place).id()));
             }
         }

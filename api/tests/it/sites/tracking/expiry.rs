@@ -207,6 +207,24 @@ async fn each_dropped_impression_stands_for_one_proposition_from_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dropped_impression_does_not_pass_to_another_proposition_when_its_own_expires() {
+    let shop = Shop::with_idle_days(1).await;
+    for number in 0..2 {
+        let token = shop.token_for("cy").await;
+        shop.respond_unnamed("cy", number, json!({"outcome": "click", "recommendationId": token})).await;
+        shop.node.clock.advance(Duration::from_hours(24 * 20));
+    }
+    for step in [Unnamed("impression"), Wait, SignIn] {
+        shop.run_step(step, DEVICE, 2).await;
+    }
+
+    shop.node.clock.advance(Duration::from_hours(24 * 50));
+    shop.wait_two_days().await;
+    shop.run_step(Unnamed("click"), "cy", 3).await;
+    assert_eq!(shop.totals().await, json!([[2, 3, 0, 0]]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_dropped_impression_does_not_stand_for_a_proposition_on_another_channel() {
     let shop = Shop::with_idle_days(1).await;
     let token = shop.token_for("cy").await;
