@@ -140,8 +140,8 @@ impl Degraded {
                  callsPerSecond in the site and in the tenant's quotas"
             }
             Degraded::Room => {
-                "a quota or the node's memory is almost full; if GET /api/v1/usage shows a quota that is at least \
-                 75 % used, raise that quota, and otherwise add memory"
+                "a quota or the node's memory is almost full; if GET /api/v1/usage shows a quota that is about \
+                 75 % used or more, raise that quota, and otherwise add memory"
             }
             Degraded::Failure => {
                 "the cluster could not decide, so the page gets fallback offers; if this repeats, follow the site's \
