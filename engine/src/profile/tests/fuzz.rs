@@ -77,7 +77,9 @@ fn go_on(mut state: ShardState) {
     let restored = ShardState::decode_chunks(&pieces).expect("what is stored is read");
     assert!(restored.encode_chunks().eq(pieces), "as it was stored");
     for report in state.reports() {
-        assert!(u128::from(report.free) <= u128::from(report.granted_seen) + u128::from(report.minted));
+        // `spent` is negative in a shard that has borrowed units, so it may have more free units than it was granted.
+        let unspent = i128::from(report.free) + i128::from(report.reserved) + i128::from(report.returned);
+        assert_eq!(unspent + report.spent, i128::from(report.granted_seen) + i128::from(report.minted));
     }
     for now in [state.next_due().unwrap_or_default(), Timestamp::FOREVER] {
         let tick = ShardCommand { now, ..command(ShardOp::Tick) };
