@@ -636,7 +636,7 @@ test("a customer's page shows the profile and history, and records an opt-out", 
   await sees(page, "gold");
   await choose(page, "Opt out of", "Channel web");
   await click(page, "button", "Opt out");
-  await sees(page, "Opted out");
+  await sees(page, /^Opted out$/);
   assert.equal((await call("simulate", { customerId: "c0", channel: "web" })).count, 0);
 });
 
