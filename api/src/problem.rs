@@ -494,7 +494,6 @@ impl From<Error> for Problem {
             | Error::NotLed { .. }
             | Error::WrongShard { .. }
             | Error::Forwarded { .. }
-            | Error::NeedsKeptOutcomes
             | Error::Expired
             | Error::Unknown => Problem::Unavailable { message, retry_after_ms: retry, outcome },
             Error::Partial { applied, asked, cause, .. } => Problem::Partial {

@@ -479,6 +479,8 @@ pub struct ProfileView {
     pub interactions: Option<Box<InteractionHistory>>,
     /// Time of an anonymous visitor's last recorded visit; `None` for a known customer.
     pub last_visit: Option<Timestamp>,
+    /// True for a visitor who has expired or was evicted, and has not returned since.
+    pub is_dropped: bool,
 }
 
 impl ProfileView {

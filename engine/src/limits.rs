@@ -70,8 +70,6 @@ pub const ERASURE_LISTED_MS: i64 = 400 * DAY_MS;
 pub const VISITOR_OPT_OUT_MS: i64 = 400 * DAY_MS;
 /// Minimum interval between updates of a visitor's last-visit time by decisions that write nothing else.
 pub const VISIT_GRAIN_MS: i64 = 60_000;
-/// Minimum time after a merge before the merged visitor's id (an alias of the target) can be evicted.
-pub const ALIAS_UNEVICTABLE_MS: i64 = 60_000;
 /// Maximum number of visitors that one command may evict.
 pub const EVICTIONS_PER_COMMAND: usize = 128;
 /// Bytes that a tenant's visitors may always use in one shard, even while memory is tight.

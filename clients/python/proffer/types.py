@@ -2510,10 +2510,9 @@ class Quotas(TypedDict):
     throttled: bool
     visitorBytes: int
     visitorErasures: int
+    visitorHistoryBytes: int
     visitorIdleSeconds: int
     visitorOptOuts: int
-    visitorOrderBytes: int
-    visitorOutcomes: int
     visitors: int
 
 
@@ -2543,10 +2542,9 @@ class QuotasUpdate(TypedDict):
     throttled: NotRequired[bool | None]
     visitorBytes: NotRequired[int | None]
     visitorErasures: NotRequired[int | None]
+    visitorHistoryBytes: NotRequired[int | None]
     visitorIdleSeconds: NotRequired[int | None]
     visitorOptOuts: NotRequired[int | None]
-    visitorOrderBytes: NotRequired[int | None]
-    visitorOutcomes: NotRequired[int | None]
     visitors: NotRequired[int | None]
 
 
@@ -5881,7 +5879,7 @@ class Export(TypedDict):
     contactCounts: list[Count]
     customerId: str
     decisions: list[Decision]
-    earlierContacts: list[At]
+    dropped: NotRequired[bool | None]
     earlierExposures: Earlier | None
     events: list[ExportedEvent]
     experiments: list[ExportedExperiment]

@@ -4532,7 +4532,7 @@ export interface components {
             contactCounts: components["schemas"]["Count"][];
             customerId: string;
             decisions: components["schemas"]["Decision"][];
-            earlierContacts: components["schemas"]["At"][];
+            dropped?: boolean | null;
             earlierExposures: components["schemas"]["Earlier"] | null;
             events: components["schemas"]["ExportedEvent"][];
             experiments: components["schemas"]["ExportedExperiment"][];
@@ -6489,10 +6489,9 @@ export interface components {
             throttled: boolean;
             visitorBytes: number;
             visitorErasures: number;
+            visitorHistoryBytes: number;
             visitorIdleSeconds: number;
             visitorOptOuts: number;
-            visitorOrderBytes: number;
-            visitorOutcomes: number;
             visitors: number;
         };
         QuotasUpdate: {
@@ -6521,10 +6520,9 @@ export interface components {
             throttled?: boolean | null;
             visitorBytes?: number | null;
             visitorErasures?: number | null;
+            visitorHistoryBytes?: number | null;
             visitorIdleSeconds?: number | null;
             visitorOptOuts?: number | null;
-            visitorOrderBytes?: number | null;
-            visitorOutcomes?: number | null;
             visitors?: number | null;
         };
         Rank: {

@@ -12,6 +12,7 @@ use proffer_engine::codec;
 use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::limits::TABLE_ROWS_MAX;
+use proffer_engine::profile::apply::visitors::Visitors;
 use proffer_engine::profile::command::past::PastRecords;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::redemption::CodeUpdate;
@@ -152,12 +153,12 @@ impl Handle {
         &self,
         tenant: &TenantId,
         segment: Option<&str>,
-        include_visitors: bool,
+        visitors: Visitors,
         at: Listing,
         deadline: Instant,
     ) -> Result<(Vec<CustomerId>, Option<Listing>), Error> {
         self.known(tenant)?;
-        let scan = Scan::Customers { tenant: tenant.clone(), segment: segment.map(str::to_owned), include_visitors };
+        let scan = Scan::Customers { tenant: tenant.clone(), segment: segment.map(str::to_owned), visitors };
         let read = |answer| if let ShardAnswer::Customers(page, next) = answer { Some((page, next)) } else { None };
         self.scan_page(scan, at, read, deadline).await
     }

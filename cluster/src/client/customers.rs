@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proffer_engine::decide::request::Request;
-use proffer_engine::keys::{ChannelKey, CustomerId, OfferKey, Revision, TenantId};
+use proffer_engine::keys::{CustomerId, Revision, TenantId};
 use proffer_engine::limits::EVENT_STEPS_MAX;
 use proffer_engine::profile::apply::merging::key_scope;
 use proffer_engine::profile::command::measuring::{EventRequest, metric_over_budget};
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::catalog::view::{CatalogAt, TenantView};
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{
-    CustomerEvent, DecideRequest, KeptAnswer, Lookup, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
+    CustomerEvent, DecideRequest, Lookup, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
 };
 use crate::requests::{Call, CallKey, Decided, Found, ProfileView, RespondRequest, Responded};
 use crate::routing::{CallResult, CustomerCall, FailedStep, Retry, is_unchanged, repeat};
@@ -236,55 +236,10 @@ impl Handle {
         };
 
         let erasure_digest = self.local().slot_key.digest(event.tenant(), &event.customer().0);
-        let mut record = Arc::new(RecordRequest { event, call, erasure_digest, kept: None });
-        loop {
-            let request = |customer: &CustomerId| ShardRequest::Record(record_for(&record, &keyed, customer));
-            match self.call_once(&view, (&keyed, &left), &request, call).await {
-                Ok(ShardAnswer::Recorded(responded)) => return Ok(responded),
-                Ok(_) => return Err(Error::Unknown),
-                Err(Error::NeedsKeptOutcomes) if record.kept.is_none() => {}
-                Err(error) => return Err(error),
-            }
-
-            let kept = Box::pin(self.find_kept(&record.event, call.deadline)).await?;
-            Arc::make_mut(&mut record).kept = Some(kept);
-        }
-    }
-
-    /// Returns what the id that an outcome's decision was made for has done with its proposition, before it was dropped.
-    async fn find_kept(&self, event: &CustomerEvent, deadline: Instant) -> Result<KeptAnswer, Error> {
-        let CustomerEvent::Outcome(RespondRequest {
-            tenant,
-            proposition: Some(proposition),
-            decided_at: Some(at),
-            decided_for: Some(id),
-            ..
-        }) = event
-        else {
-            return Ok(Ok(None));
-        };
-
-        let lookup = Lookup::Kept { customer: id.clone(), proposition: *proposition, at: *at };
-        let request = ShardRequest::Lookup(tenant.clone(), lookup);
-        let answer = self.inner.leader_client.call_slot(self.local().slot(tenant, id), &request, deadline).await?;
-        if let ShardAnswer::Kept(kept) = answer { Ok(kept) } else { Err(Error::Unknown) }
-    }
-
-    /// Returns the channels on which `offer` was proposed to `id`, oldest first. Includes the propositions of a dropped
-    /// visitor, and follows no merge.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn proposed_channels(
-        &self,
-        tenant: &TenantId,
-        id: &CustomerId,
-        offer: OfferKey,
-        deadline: Instant,
-    ) -> Result<Vec<ChannelKey>, Error> {
-        let request = ShardRequest::Lookup(tenant.clone(), Lookup::Channels { customer: id.clone(), offer });
-        let answer = self.inner.leader_client.call_slot(self.local().slot(tenant, id), &request, deadline).await?;
-        if let ShardAnswer::Channels(channels) = answer { Ok(channels) } else { Err(Error::Unknown) }
+        let record = Arc::new(RecordRequest { event, call, erasure_digest });
+        let request = |customer: &CustomerId| ShardRequest::Record(record_for(&record, &keyed, customer));
+        let answer = self.call_once(&view, (&keyed, &left), &request, call).await?;
+        if let ShardAnswer::Recorded(responded) = answer { Ok(responded) } else { Err(Error::Unknown) }
     }
 
     /// Releases the caps and budgets that a decision reserved for offers that were not shown. Idempotent.

@@ -10,12 +10,11 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
 use proffer_engine::decide::request::Request;
-use proffer_engine::keys::{ChannelKey, CustomerId, MetricKey, OfferKey, OptOut, Revision, SchemaKey, TenantId};
+use proffer_engine::keys::{CustomerId, MetricKey, OfferKey, OptOut, Revision, SchemaKey, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
-use proffer_engine::profile::apply::kept::{KeptOutcomes, LinkEnded};
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::apply::redemptions::{CodeOwner, OwnerSearch};
-use proffer_engine::profile::command::DecisionId;
+use proffer_engine::profile::apply::visitors::Visitors;
 use proffer_engine::profile::command::Forward;
 use proffer_engine::profile::command::handover::ParcelPart;
 use proffer_engine::profile::command::measuring::EventRequest;
@@ -123,8 +122,6 @@ impl ShardRequest {
                 | Lookup::Arrival { customer, .. }
                 | Lookup::Parents { customer, .. }
                 | Lookup::MovedOrders { customer, .. }
-                | Lookup::Channels { customer, .. }
-                | Lookup::Kept { customer, .. }
                 | Lookup::Erasure { customer, .. },
             ) => holds(tenant, customer),
             ShardRequest::Lookup(_, Lookup::Customer(digest)) => share.slots.contains(Slot::of(*digest)),
@@ -231,12 +228,7 @@ pub(crate) struct RecordRequest {
     pub(crate) call: Call,
     /// The hash of the customer's id, for lookup in the shard's list of erased customers.
     pub(crate) erasure_digest: u64,
-    /// The answer to [`Lookup::Kept`], once the shard has asked for it.
-    pub(crate) kept: Option<KeptAnswer>,
 }
-
-/// The outcomes that an id's dropped profiles have had for a proposition; `None` if it was not shown.
-pub(crate) type KeptAnswer = Result<Option<KeptOutcomes>, LinkEnded>;
 
 /// An outcome or event of a customer.
 #[derive(Clone, Debug, Encode, Decode)]
@@ -305,10 +297,6 @@ pub(crate) enum Lookup {
     MovedOrders { customer: CustomerId, into: CustomerId },
     /// Finds the id that has this keyed hash, unless it is erased.
     Customer(u64),
-    /// Finds what the dropped profiles of an id have done with a proposition, whose decision was made at time `at`.
-    Kept { customer: CustomerId, proposition: (DecisionId, u16), at: Timestamp },
-    /// Lists the channels on which an offer was proposed to an id itself, including its dropped profiles.
-    Channels { customer: CustomerId, offer: OfferKey },
 }
 
 /// The part of a shard that a scan reads.
@@ -337,7 +325,7 @@ pub(crate) enum Scan {
     /// Finds the scopes in which a profile has data.
     History { tenant: TenantId, scopes: Vec<HistoryScope> },
     /// Lists a page of the tenant's customers.
-    Customers { tenant: TenantId, segment: Option<String>, include_visitors: bool },
+    Customers { tenant: TenantId, segment: Option<String>, visitors: Visitors },
     /// Sums the results of an experiment, or of a slice of it. `contest` compares a challenger model with the rest.
     Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, contest: Option<Contest>, drops: Box<Drops> },
     /// Counts the value types of each attribute, for a page of attribute names that sort after `after`.
@@ -439,10 +427,6 @@ pub(crate) enum ShardAnswer {
     CodeOwners(Vec<CodeOwner>),
     /// The orders that an id remembers from its links.
     MovedOrders(Vec<MovedOrder>),
-    /// The answer to [`Lookup::Kept`].
-    Kept(KeptAnswer),
-    /// The answer to [`Lookup::Channels`], oldest first.
-    Channels(Vec<ChannelKey>),
 }
 
 /// The facts that a reader of the decision log needs from a shard's leader.

@@ -108,8 +108,7 @@ impl Attempts {
             false => error,
         };
         // A refusal for good is the leader's last word, also about the earlier attempt. A merged profile is asked again.
-        let is_final = !error.retryable()
-            && !matches!(error, Error::Moved { .. } | Error::Forwarded { .. } | Error::NeedsKeptOutcomes);
+        let is_final = !error.retryable() && !matches!(error, Error::Moved { .. } | Error::Forwarded { .. });
         Err(if self.in_doubt && !is_final { error.in_doubt() } else { error })
     }
 }

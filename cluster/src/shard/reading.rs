@@ -8,7 +8,6 @@ use proffer_engine::decide::analysis::audience::Audience;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, OptOut, TenantId};
 use proffer_engine::profile::apply::Refusal;
-use proffer_engine::profile::apply::kept::{KeptOutcomes, LinkEnded, proposed_channels};
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
 use proffer_engine::profile::apply::visitors::visitor_key_of;
 use proffer_engine::profile::command::{Counted, Position, TakeAccount};
@@ -119,6 +118,7 @@ fn view_profile(state: &ShardState, id: &ProfileId, now: Timestamp) -> Option<Pr
     segments.sort_unstable();
 
     Some(ProfileView {
+        is_dropped: profile.is_dropped(),
         attributes: named(&profile.attributes),
         segments,
         rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
@@ -192,15 +192,6 @@ pub(super) fn look_up(
             let orders = profile.as_deref().and_then(Profile::merges).map(|merges| merges.moved_orders().to_vec());
             ShardAnswer::MovedOrders(orders.unwrap_or_default())
         }
-        Lookup::Kept { customer, proposition, at } => {
-            let id = id(customer);
-            let now = state.log_time();
-            let checked = LinkEnded::check(state, &id, *at, now);
-            ShardAnswer::Kept(checked.map(|()| KeptOutcomes::find(state, &id, *proposition, now)))
-        }
-        Lookup::Channels { customer, offer } => {
-            ShardAnswer::Channels(proposed_channels(state, &id(customer), *offer, state.log_time()))
-        }
         Lookup::Customer(digest) => {
             ShardAnswer::Customers(Vec::from_iter(state.customer_by_digest(tenant, *digest)), None)
         }
@@ -241,8 +232,8 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan, views: &InForce, is_wante
             ShardAnswer::OptOuts(opt_outs, next)
         }
         Scan::Survey { tenant, probes, steps } => ShardAnswer::Survey(state.survey(&tenant, &probes, steps as usize)),
-        Scan::Customers { tenant, segment, include_visitors } => {
-            let (customers, next) = state.customers_of(&tenant, segment.as_deref(), include_visitors, CUSTOMERS_PAGE);
+        Scan::Customers { tenant, segment, visitors } => {
+            let (customers, next) = state.customers_of(&tenant, segment.as_deref(), visitors, CUSTOMERS_PAGE);
             ShardAnswer::Customers(customers, next)
         }
         Scan::Experiment { tenant, experiment, slice, contest, drops } => {

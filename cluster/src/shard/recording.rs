@@ -5,7 +5,6 @@ use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::limits::PROFILE_TRANSFER_BYTES;
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
-use proffer_engine::profile::apply::kept::LinkEnded;
 use proffer_engine::profile::apply::retries::is_new_outcome;
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
 use proffer_engine::profile::command::patch::ProfilePatch;
@@ -23,13 +22,12 @@ use proffer_engine::profile::tallies::evidence_rules::Provenance;
 use proffer_engine::time::Timestamp;
 
 use crate::catalog::view::TenantView;
-use crate::inbox::shard_request::{CustomerEvent, KeptAnswer, RecordRequest};
+use crate::inbox::shard_request::{CustomerEvent, RecordRequest};
 use crate::requests::{CallKey, RespondRequest};
 use crate::shard::leader::{ShardLeader, Step};
 use crate::shard::plan::guarded;
 use crate::shard::retry::{idempotency, stored_key};
 use crate::types::error::Error;
-use crate::types::limits::CLOCK_WARNING_MS;
 
 /// Returns true if the customer, whose id has the keyed hash `digest`, was erased after `at`. `reader` may be ahead of `state`.
 pub(super) fn was_erased_after(
@@ -53,30 +51,16 @@ pub(super) fn fits_in_log(command: &ShardCommand) -> bool {
     bytes.len() <= PROFILE_TRANSFER_BYTES && codec::decode::<ShardCommand>("a command", &bytes).is_ok()
 }
 
-/// Checks a decision that `profile` does not have, and that was made at time `at` for an id that was merged into it.
-///
-/// # Errors
-/// [`Error::NeedsKeptOutcomes`] until the id's slot has been asked, and [`Error::LinkEnded`].
-fn check_source(profile: &Profile, (id, at): (&CustomerId, Timestamp), kept: Option<&KeptAnswer>) -> Result<(), Error> {
-    let arrivals = || profile.merges().into_iter().flat_map(Merges::joined).filter(|arrival| arrival.from == *id);
-    if arrivals().any(|arrival| at < arrival.user_since) {
-        return Err(Error::LinkEnded);
-    }
-
-    // A decision from after the last merge has always been this profile's. It has the time of another shard's clock.
-    let last_merge = arrivals().map(|arrival| arrival.at).max();
-    let follows_merge = last_merge.is_some_and(|merged| merged.plus_ms(CLOCK_WARNING_MS as i64) <= at);
-    match kept {
-        None if !follows_merge => Err(Error::NeedsKeptOutcomes),
-        Some(Err(LinkEnded)) => Err(Error::LinkEnded),
-        None | Some(Ok(_)) => Ok(()),
-    }
+/// Returns true if a decision that was made at time `at` for `id` belongs to the user before the one who has `profile`.
+fn is_of_earlier_user(profile: &Profile, id: &CustomerId, at: Timestamp) -> bool {
+    let mut arrivals = profile.merges().into_iter().flat_map(Merges::joined);
+    arrivals.any(|arrival| arrival.from == *id && at < arrival.user_since)
 }
 
 impl ShardLeader {
     pub(super) fn record(
         &mut self,
-        RecordRequest { event, call, erasure_digest, kept }: &RecordRequest,
+        RecordRequest { event, call, erasure_digest }: &RecordRequest,
         leader: Leader,
     ) -> Result<Step, Error> {
         let in_force = self.context.views.load();
@@ -90,9 +74,7 @@ impl ShardLeader {
         let key = stored_key(key, leader, self.state.share());
 
         match event {
-            CustomerEvent::Outcome(request) => {
-                self.check_decision(&id, *erasure_digest, (request, kept.as_ref()), (key, call.trust))?
-            }
+            CustomerEvent::Outcome(request) => self.check_decision(&id, *erasure_digest, request, (key, call.trust))?,
             CustomerEvent::Event(EventRequest { at: Some(at), .. })
                 if self.was_erased_after(&id, *erasure_digest, *at, call.trust) =>
             {
@@ -104,12 +86,9 @@ impl ShardLeader {
         }
 
         self.trim(id, view, leader);
-        let mut op = guarded(|| self.plan_event(event, key, call.provenance(), view));
+        let op = guarded(|| self.plan_event(event, key, call.provenance(), view));
         if matches!(op, Err(Error::Poisonous)) {
             self.panicked("recording an outcome or event");
-        }
-        if let (Ok(ShardOp::Respond(respond)), Some(Ok(Some(kept)))) = (&mut op, kept) {
-            respond.kept = Some(Box::new(kept.clone()));
         }
 
         Ok(Step::Record(op?, in_force.revision))
@@ -170,13 +149,12 @@ impl ShardLeader {
     /// Checks that an outcome may count in the profile `id`. `digest` is the keyed hash of the id that the call has named.
     ///
     /// # Errors
-    /// The customer was erased since, the decision has stayed with a person whom the named id no longer leads to, or a
-    /// dropped visitor may have had outcomes of it that this shard cannot know.
+    /// The customer was erased since, or the decision has stayed with a person whom the named id no longer leads to.
     fn check_decision(
         &self,
         id: &ProfileId,
         digest: u64,
-        (request, kept): (&RespondRequest, Option<&KeptAnswer>),
+        request: &RespondRequest,
         (key, trust): (CallKey, Trust),
     ) -> Result<(), Error> {
         if !request.is_bare_opt_out() && self.predates_erasure(id, digest, request, trust) {
@@ -205,17 +183,11 @@ impl ShardLeader {
         let error = match owner {
             DecisionOwner::Current => {
                 let is_known = profile.offer_facts().proposition(request.offer, proposition).is_some();
-                if is_known || is_linked || refunded.is_some() {
+                let is_earlier = request.decided_for.as_ref().is_some_and(|id| is_of_earlier_user(profile, id, at));
+                if is_known || is_linked || refunded.is_some() || !is_earlier {
                     return Ok(());
                 }
-
-                let decided_for = request.decided_for.as_ref().unwrap_or(&id.customer);
-                let error = match *decided_for == id.customer {
-                    true => LinkEnded::check(&reader, id, at, now).is_err().then_some(Error::LinkEnded),
-                    false => check_source(profile, (decided_for, at), kept).err(),
-                };
-                let Some(error) = error else { return Ok(()) };
-                error
+                Error::LinkEnded
             }
             DecisionOwner::EarlierUser if is_linked && refunded.is_some_and(has_moved) => return Ok(()),
             // An opt-out belongs to the id that it was sent under.

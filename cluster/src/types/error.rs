@@ -145,10 +145,6 @@ pub enum Error {
          the outcome with the id of the customer who has the decision, and without the recommendationId if that is refused"
     )]
     LinkEnded,
-    /// An outcome's decision was made for a visitor who was merged since, and may have been dropped before that.
-    /// The caller must ask the slot of that visitor, and send the outcome again with the answer.
-    #[error("the earlier outcomes of this decision are in another shard; retry the call")]
-    NeedsKeptOutcomes,
 }
 
 impl Error {
@@ -205,7 +201,6 @@ impl Error {
             | Error::Moved { .. }
             | Error::Forwarded { .. }
             | Error::LinkEnded
-            | Error::NeedsKeptOutcomes
             | Error::Unmergeable(_)
             | Error::Order(_)
             | Error::WrongShard { .. }
@@ -279,7 +274,6 @@ fn decode_error<D: Decoder>(from: &mut D, may_be_partial: bool) -> Result<Error,
         20 => Error::ProfileFull,
         21 => Error::Forwarded { slot: Decode::decode(from)? },
         22 => Error::LinkEnded,
-        23 => Error::NeedsKeptOutcomes,
         _ => {
             return Err(DecodeError::Other(
                 "a peer sent an unknown or nested kind of error; check that all nodes run compatible releases",

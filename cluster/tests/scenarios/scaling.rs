@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use proffer_engine::catalog::command::Op;
 use proffer_engine::keys::{Revision, ShardId};
+use proffer_engine::profile::apply::visitors::Visitors;
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::command::patch::{PackedValues, ProfilePatch};
 use proffer_engine::profile::records::{LogRecord, RecordBody};
@@ -170,7 +171,7 @@ async fn calls_and_scans_wait_for_moving_slots_and_count_each_customer_once() {
             let mut all = Vec::new();
             let mut next = Some(Listing::WHOLE);
             while let Some(at) = next {
-                let (page, rest) = node.customers(tenant, None, false, at, soon()).await.unwrap();
+                let (page, rest) = node.customers(tenant, None, Visitors::None, at, soon()).await.unwrap();
                 all.extend(page);
                 next = rest;
             }

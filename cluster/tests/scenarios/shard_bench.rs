@@ -212,7 +212,7 @@ impl Bench {
     }
 
     pub(super) fn record(&mut self, request: RespondRequest, call: Call) -> Caller {
-        let record = RecordRequest { event: CustomerEvent::Outcome(request), call, erasure_digest: 0, kept: None };
+        let record = RecordRequest { event: CustomerEvent::Outcome(request), call, erasure_digest: 0 };
         self.send(ShardRequest::Record(Arc::new(record)))
     }
 

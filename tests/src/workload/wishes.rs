@@ -112,10 +112,9 @@ impl Workload {
                 wish.body = Some(json!({"caps": caps}));
             }
             (_, _) => {
-                // A visitor's answer is not kept past their eviction, so their call has no key.
                 let is_visitor = host.is_none() && drawn % 7 == 3;
                 let customer = if is_visitor { self.new_visitor(unique) } else { customer };
-                let key = (!drawn.is_multiple_of(5) && !is_visitor).then(|| format!("d{unique}"));
+                let key = (!drawn.is_multiple_of(5)).then(|| format!("d{unique}"));
                 let is_few = |offer: &Offer| !matches!(offer.role, Role::Plain | Role::Fleeting { is_limited: false });
                 let is_fed = drawn % 8 == 7 && host.is_none();
                 let is_left_out = |offer: &Offer| match (drawn % 4, self.excluding()) {

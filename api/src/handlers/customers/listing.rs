@@ -9,6 +9,7 @@ use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
 use proffer_engine::keys::{CategoryKey, CustomerId, Micros};
+use proffer_engine::profile::apply::visitors::Visitors;
 use proffer_engine::profile::command::summary::{CapOwners, Reconciliation, RecordId};
 use proffer_engine::profile::ledger::event_log::EventBody;
 use proffer_engine::profile::ledger::facts::{Fact, RefundId};
@@ -397,7 +398,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     });
     let (customers, next) = match ctx.query.get("customerId") {
         Some(id) => (vec![CustomerId::new(id)], None),
-        None => handle.customers(tenant, None, true, at, ctx.deadline).await?,
+        None => handle.customers(tenant, None, Visitors::All, at, ctx.deadline).await?,
     };
     // If the last id is gone, the slots are read from their start: a repeated profile is better than a lost one.
     let done = last.and_then(|last| customers.iter().position(|customer| hash_of(customer) == last));

@@ -10,6 +10,7 @@ use axum::response::IntoResponse;
 use proffer_cluster::requests::Listing;
 use proffer_cluster::types::throttle::Work;
 use proffer_engine::keys::CustomerId;
+use proffer_engine::profile::apply::visitors::Visitors;
 use proffer_engine::value::{Members, Value};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -187,7 +188,8 @@ impl BatchSpec {
         let segment = self.segment.as_deref();
         let attempt = move || async move {
             let deadline = Instant::now() + ctx.app.config.request_timeout;
-            let listed = ctx.handle().customers(ctx.tenant(), segment, self.include_visitors, at, deadline).await;
+            let visitors = Visitors::current_if(self.include_visitors);
+            let listed = ctx.handle().customers(ctx.tenant(), segment, visitors, at, deadline).await;
             listed.map_err(Problem::from)
         };
         with_retries(attempt, |listed| listed.as_ref().is_err_and(Problem::retryable)).await

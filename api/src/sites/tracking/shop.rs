@@ -334,8 +334,11 @@ impl Sender<'_> {
         if let Some(device) = device.filter(|_| proposed.is_none() && reach.has_several_channels()) {
             // A merge can move the device's propositions to the person at any time, so the person is read again afterward.
             for id in [&device, &found.customer] {
-                let channels = Box::pin(ctx.handle().proposed_channels(ctx.tenant(), id, request.offer, ctx.deadline));
-                proposed = proposed.or(reach.latest_channel(&channels.await?));
+                let read = Box::pin(ctx.handle().find_profile(ctx.tenant(), id, ctx.deadline)).await?;
+                // The device may lead to another customer, whose propositions say nothing about this person.
+                let own = read.profile.and_then(|profile| profile.interactions).filter(|_| read.customer == *id);
+                let channels = own.map(|history| history.offers.proposed_channels(request.offer)).unwrap_or_default();
+                proposed = proposed.or(reach.latest_channel(&channels));
             }
         }
         reach.bind(&mut request, proposed);

@@ -337,7 +337,7 @@ async fn an_evicted_visitors_click_is_evidence_exactly_if_its_impression_was() {
         shop.node.clock.advance(Duration::from_secs(1));
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    assert_eq!(shop.history("visitor:web:browser-0").await.0, 0, "the first visitor was evicted");
+    assert!(shop.is_dropped("visitor:web:browser-0").await);
     for (token, positive) in [(&tokens[1], 0), (&tokens[0], 1)] {
         shop.report(token, "click").await;
         assert_eq!(shop.settled(BOOK).await["global"], json!({"shown": 1, "positive": positive}));
@@ -357,10 +357,10 @@ async fn an_address_that_evicts_its_own_visitor_does_not_count_again_on_that_day
                 let offer = shop.hero(json!({"visitor": many_ids(20 * round + other)})).await;
                 shop.report(&offer["token"], "impression").await;
             }
-            assert_eq!(shop.history("visitor:web:one-browser").await.0, 0, "the visitor was evicted");
+            assert!(shop.is_dropped("visitor:web:one-browser").await);
         }
         assert_eq!(shop.settled(BOOK).await["global"], json!({"shown": days, "positive": days}));
-        assert_eq!(shop.treated("").await, [days; 2]);
+        assert_eq!(shop.treated("").await, [1; 2], "the visitor stays enrolled");
         shop.node.clock.advance(DAY);
     }
 }

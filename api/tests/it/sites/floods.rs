@@ -33,7 +33,7 @@ enum Flood {
 }
 
 /// Each table with a quota that a flood reaches soon.
-const TABLES: [(&str, u64); 14] = [
+const TABLES: [(&str, u64); 13] = [
     ("profiles", 32),
     ("profileBytes", 100_000),
     ("names", 16),
@@ -43,8 +43,7 @@ const TABLES: [(&str, u64); 14] = [
     ("erasures", 16),
     ("visitors", 8),
     ("visitorBytes", 20_000),
-    ("visitorOrderBytes", 20_000),
-    ("visitorOutcomes", 1_024),
+    ("visitorHistoryBytes", 60_000),
     ("visitorOptOuts", 8),
     ("visitorErasures", 8),
     ("siteOutcomeKeys", 16),
@@ -168,8 +167,8 @@ async fn no_flood_of_any_table_makes_a_call_with_a_key_fail() {
     for (flood, (table, quota)) in floods.into_iter().flat_map(|flood| TABLES.map(|table| (flood, table))) {
         let shop = open().await;
         let case = format!("{flood:?} against {table}");
-        // Entries of `visitorOutcomes` outlast the eviction of their visitor.
-        let visitors = if table == "visitorOutcomes" { 4 } else { 1_000_000 };
+        // A history outlasts the eviction of its visitor.
+        let visitors = if table == "visitorHistoryBytes" { 4 } else { 1_000_000 };
         shop.set_quotas(with(json!({"visitors": visitors}), &json!({table: quota}))).await;
 
         // The flood ends when 12 calls in a row have added nothing: they were refused, or evicted as much as they added.
@@ -189,7 +188,7 @@ async fn no_flood_of_any_table_makes_a_call_with_a_key_fail() {
         filled.extend((most > quota / 2).then_some(table));
 
         // In that case, it is the server's own decisions that have filled the table.
-        if !matches!((flood, table), (PixelsOfAServer, "visitorOutcomes")) {
+        if !matches!((flood, table), (PixelsOfAServer, "visitorHistoryBytes")) {
             assert_calls_with_a_key_pass(&shop, &case).await;
         }
         shop.node.stop().await;
@@ -259,7 +258,7 @@ async fn a_pixel_with_a_key_keeps_its_key_when_pages_have_filled_their_table() {
 #[tokio::test(start_paused = true)]
 async fn the_pixels_of_a_servers_decisions_for_visitors_count_as_long_as_those_decisions_pass() {
     let shop = open().await;
-    shop.set_quotas(json!({"visitorOutcomes": 600})).await;
+    shop.set_quotas(json!({"visitorHistoryBytes": 6_000})).await;
     let key = key_of(Role::Channel);
 
     let mut shown = 0;

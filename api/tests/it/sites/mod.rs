@@ -133,6 +133,11 @@ impl Shop {
         assert_eq!(reply.status, StatusCode::NO_CONTENT);
     }
 
+    /// Returns true if a visitor has expired or was evicted, and still has a history or an opt-out.
+    async fn is_dropped(&self, visitor: &str) -> bool {
+        self.export(visitor).await["dropped"] == true
+    }
+
     /// Returns Kevel's ads for one placement.
     async fn ads(&self, user: &str, placement: Value) -> Value {
         let placement = with(json!({"networkId": 23, "adTypes": [5], "count": 2, "eventIds": [2]}), &placement);

@@ -61,7 +61,7 @@ async fn visitor_200_gets_a_real_offer_from_a_table_of_20() {
         assert_eq!(name(&visit(&shop, number).await), "Bike");
     }
     assert_eq!(used(&shop, "visitors").await, 20);
-    assert_eq!((exists(&shop, "visitor:web:150").await, exists(&shop, "visitor:web:200").await), (false, true));
+    assert_eq!([shop.is_dropped("visitor:web:150").await, shop.is_dropped("visitor:web:200").await], [true, false]);
     let page = String::from_utf8(shop.node.call_as(Role::Monitor, "GET", "/metrics", "").await.bytes).unwrap();
     assert!(page.contains("\nproffer_visitors_evicted_total 180\n"));
     assert_eq!(shop.node.call_as(Role::Operator, "GET", "/cluster/erasures", "").await.json()["items"], json!([]));
@@ -76,11 +76,11 @@ async fn a_decision_that_writes_nothing_keeps_its_visitor_from_eviction() {
         shop.hero(json!({"visitor": "regular"})).await;
         visit(&shop, number).await;
     }
-    assert_eq!((shop.history("visitor:web:regular").await.0, exists(&shop, "visitor:web:0").await), (1, false));
+    assert_eq!([shop.is_dropped("visitor:web:regular").await, shop.is_dropped("visitor:web:0").await], [false, true]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_cap_window_delays_expiry_and_a_lifetime_cap_does_not() {
+async fn a_history_outlasts_the_outcome_window_for_a_long_cap_window_and_not_for_a_lifetime_cap() {
     for (cap, days) in [
         (json!({}), 10),
         (json!({"per": "day"}), 10),
@@ -88,37 +88,71 @@ async fn a_long_cap_window_delays_expiry_and_a_lifetime_cap_does_not() {
         (json!({"per": "month", "window": "rolling"}), 30),
     ] {
         let caps = json!([with(json!({"scope": "profile", "limit": 1}), &cap)]);
-        let shop = open(caps, json!({"visitorIdleSeconds": 10 * 86_400})).await;
+        let shop = open(caps, json!({"visitorIdleSeconds": 5 * 86_400})).await;
+        shop.node.ok("PUT", "/api/v1/settings?wait=all", r#"{"outcomeWindowDays": 10}"#).await;
         assert_eq!(name(&visit(&shop, "v").await), "Bike");
-        pass_days(&shop, days - 1).await;
-        assert!(exists(&shop, "visitor:web:v").await, "{cap}");
-        pass_days(&shop, 1).await;
+
+        pass_days(&shop, 5).await;
         assert_eq!((used(&shop, "visitors").await, used(&shop, "visitorBytes").await), (0, 0), "{cap}");
+        pass_days(&shop, days - 6).await;
+        assert_eq!(shop.history("visitor:web:v").await.0, 1, "{cap}");
+
+        pass_days(&shop, 1).await;
+        assert_eq!(
+            (exists(&shop, "visitor:web:v").await, used(&shop, "visitorHistoryBytes").await),
+            (false, 0),
+            "{cap}"
+        );
         assert!(exists(&shop, "ann").await);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn eviction_returns_reserved_units_and_a_later_click_spends_no_second_one() {
-    let shop = open(json!([{"scope": "global", "limit": 100_000}]), json!({"visitors": 2})).await;
+async fn a_drop_deletes_attributes_segments_and_events_and_only_a_history_keeps_the_profile() {
+    let shop = open(json!([]), json!({})).await;
+    let metric = json!({"name": "views", "aggregation": "count", "events": ["Viewed"]});
+    shop.node.ok("POST", "/api/v1/behavioral-metrics?wait=all", &metric.to_string()).await;
+    for id in ["visitor:web:shown", "visitor:web:other"] {
+        shop.node.ok("PUT", &format!("/api/v1/profiles/{id}"), r#"{"attributes": {"a": 1}, "segments": ["s"]}"#).await;
+        let event = json!({"customerId": id, "type": "Viewed", "idempotencyKey": "k"});
+        shop.node.ok("POST", "/api/v1/events", &event.to_string()).await;
+    }
+    visit(&shop, "shown").await;
+    let described = async || {
+        let export = shop.export("visitor:web:shown").await;
+        json!([export["attributes"], export["segments"], export["events"].as_array().unwrap().len()])
+    };
+    assert_eq!(described().await, json!([{"a": 1}, ["s"], 1]));
+
+    pass_days(&shop, 31).await;
+    assert_eq!(described().await, json!([{}, [], 0]));
+    assert_eq!((shop.history("visitor:web:shown").await.0, exists(&shop, "visitor:web:other").await), (1, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_evicted_visitor_keeps_its_reserved_units_its_caps_and_the_answer_for_a_retry() {
+    let caps = json!([{"scope": "global", "limit": 100_000}, {"scope": "profile", "limit": 1}]);
+    let shop = open(caps, json!({"visitors": 2})).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let seen = visit(&shop, "first").await;
+    let call = json!({"visitor": "first", "requestId": "r"});
+    let offer = shop.hero(call.clone()).await;
     for number in 0..20 {
+        shop.node.clock.advance(Duration::from_millis(1));
         assert_eq!(name(&shop.hero(json!({"visitor": number.to_string()})).await), "Bike");
     }
-    let units = async || {
-        let budget = shop.node.ok("GET", "/api/v1/offers/Bike/budget?consistency=linearizable", "").await;
-        (budget["spent"].as_u64().unwrap(), budget["reserved"].as_u64().unwrap())
-    };
-    assert_eq!((units().await, exists(&shop, "visitor:web:first").await), ((1, 2), false));
-    shop.report(&seen["token"], "click").await;
-    assert_eq!((units().await.0, shop.history("visitor:web:first").await), (1, (0, vec!["click".to_owned()])));
+    assert!(shop.is_dropped("visitor:web:first").await);
+
+    assert_eq!(name(&shop.hero(call).await), "Bike");
+    shop.report(&offer["token"], "click").await;
+    let budget = shop.node.ok("GET", "/api/v1/offers/Bike/budget?consistency=linearizable", "").await;
+    assert_eq!([&budget["spent"], &budget["reserved"]], [1, 20]);
+    assert_eq!(name(&shop.hero(json!({"visitor": "first"})).await), "Book");
 }
 
 #[tokio::test(start_paused = true)]
 async fn experiment_results_are_the_same_with_and_without_eviction_and_expiry() {
     let mut results = Vec::new();
-    for (quotas, days) in [(json!({}), 0), (json!({"visitors": 4}), 0), (json!({}), 31)] {
+    for (quotas, days) in [(json!({}), 0), (json!({"visitors": 4}), 0), (json!({}), 31), (json!({}), 91)] {
         let shop = open(json!([]), quotas).await;
         shop.node.ok("PUT", "/api/v1/settings?wait=all", r#"{"globalHoldout": {"percent": 30}}"#).await;
         for number in 0..60 {
@@ -144,7 +178,7 @@ async fn experiment_results_are_the_same_with_and_without_eviction_and_expiry() 
     }
     let [treated, held_out] = &results[0].1[1];
     assert_eq!(treated["converted"].as_u64().unwrap() + held_out["converted"].as_u64().unwrap(), 20);
-    assert_eq!(results[1..], [(4, results[0].1.clone()), (0, results[0].1.clone())]);
+    assert_eq!(results[1..], [4, 0, 0].map(|visitors| (visitors, results[0].1.clone())));
 }
 
 #[tokio::test(start_paused = true)]
@@ -163,7 +197,7 @@ async fn an_opt_out_outlasts_eviction_and_an_alias_until_400_days_after_the_last
     for number in 0..30 {
         visit(&shop, number).await;
     }
-    assert_eq!(shop.history("visitor:23:gone").await.0, 0);
+    assert!(shop.is_dropped("visitor:23:gone").await);
     shop.node.call("DELETE", "/api/v1/profiles/visitor:23:erased", "").await;
     let opted_out = async || {
         let mut found = Vec::new();
@@ -233,13 +267,18 @@ async fn a_claimed_id_is_a_visitor_until_a_key_writes_it() {
         shop.report(&shop.hero(json!({"customer": customer})).await["token"], "impression").await;
     }
     shop.node.ok("PUT", "/api/v1/profiles/bob", r#"{"segments": ["new"]}"#).await;
-    pass_days(&shop, 31).await;
+    pass_days(&shop, 91).await;
     assert_eq!([shop.history("ann").await.0, shop.history("bob").await.0, shop.history("eve").await.0], [1, 1, 0]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn batches_and_samples_leave_visitors_out_unless_asked() {
     let shop = open(json!([]), json!({})).await;
+    visit(&shop, "dropped").await;
+    shop.node.clock.advance(Duration::from_hours(31 * 24));
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert!(shop.is_dropped("visitor:web:dropped").await);
+
     for number in 0..40 {
         visit(&shop, number).await;
     }
@@ -267,12 +306,12 @@ async fn a_cap_still_counts_once_when_there_is_no_room_for_the_keys_of_outcomes(
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_room_for_their_outcomes_visitors_get_no_offer_and_the_offers_that_they_have_got_still_count() {
+async fn without_room_for_their_histories_visitors_get_no_offer_and_the_offers_that_they_have_got_still_count() {
     let caps = [json!([]), json!([{"scope": "profile", "limit": 100}])];
     for (caps, is_memory_short) in caps.into_iter().flat_map(|caps| [(caps.clone(), false), (caps, true)]) {
         let site = json!({"trustClaimedIds": true, "callsPerSecond": 0, "callsPerSecondPerAddress": 0});
         let shop = Shop::open(caps, site).await;
-        shop.set_quotas(json!({"visitorOutcomes": 800, "visitors": 4})).await;
+        shop.set_quotas(json!({"visitorHistoryBytes": 40_000, "visitors": 4})).await;
         let claimed = shop.hero(json!({"customer": "eve"})).await;
         let offer = shop.hero(json!({"visitor": "v"})).await;
 
@@ -288,7 +327,7 @@ async fn without_room_for_their_outcomes_visitors_get_no_offer_and_the_offers_th
                 shown += 1;
             }
         }
-        assert!(used(&shop, "visitorOutcomes").await <= 700);
+        assert!(used(&shop, "visitorHistoryBytes").await <= 35_000);
 
         for who in [json!({"visitor": "new"}), json!({"customer": "fay"})] {
             assert_eq!(shop.ask(&[], who).await.headers["proffer-degraded"], "room");
@@ -304,42 +343,43 @@ async fn without_room_for_their_outcomes_visitors_get_no_offer_and_the_offers_th
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_expiry_of_a_visitor_needs_no_room_for_its_outcomes() {
-    let shop = open(json!([{"scope": "profile", "limit": 1}]), json!({})).await;
-    for _ in 0..2 {
-        shop.report(&visit(&shop, "v").await["token"], "click").await;
-    }
-    let reserved = used(&shop, "visitorOutcomes").await;
-
-    pass_days(&shop, 31).await;
-    assert!((1..=reserved).contains(&used(&shop, "visitorOutcomes").await));
-
-    // Each drop renews the visitor's contacts, which must not leave a copy of them behind.
-    let kept = used(&shop, "visitorOutcomes").await;
-    visit(&shop, "v").await;
-    pass_days(&shop, 31).await;
-    assert_eq!(used(&shop, "visitorOutcomes").await, kept + 2, "one more impression, in one of two shards");
-
-    pass_days(&shop, 120).await;
-    assert_eq!(used(&shop, "visitorOutcomes").await, 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_visitors_orders_take_the_same_room_after_its_expiry_and_a_full_table_refuses_only_orders() {
+async fn a_history_takes_the_same_room_after_a_drop_and_a_full_table_accepts_opt_outs_refunds_and_sign_ins() {
     let shop = open(json!([]), json!({})).await;
     let order =
         |id| json!({"customerId": "visitor:23:v", "type": "Paid", "orderId": id, "value": 5, "idempotencyKey": id});
+    shop.node.ok("PUT", "/api/v1/profiles/visitor:23:v", r#"{"attributes": {"city": "Bonn"}}"#).await;
     shop.node.ok("POST", "/api/v1/events", &order("1").to_string()).await;
-    let bytes = used(&shop, "visitorOrderBytes").await;
+    let bytes = used(&shop, "visitorHistoryBytes").await;
 
     pass_days(&shop, 31).await;
-    assert_eq!([used(&shop, "visitors").await, used(&shop, "visitorOrderBytes").await], [0, bytes]);
+    assert_eq!([used(&shop, "visitors").await, used(&shop, "visitorHistoryBytes").await], [0, bytes]);
 
-    shop.set_quotas(json!({"visitorOrderBytes": bytes})).await;
+    shop.set_quotas(json!({"visitorHistoryBytes": 0})).await;
     assert_eq!(shop.node.call("POST", "/api/v1/events", &order("2").to_string()).await.status, 409);
     assert_eq!(opt_out(&shop, "v").await, 200);
     let refund = with(order("1"), &json!({"refundId": "r", "value": -1, "idempotencyKey": "refund"}));
     shop.node.ok("POST", "/api/v1/events", &refund.to_string()).await;
+
+    shop.node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "visitor:23:v"}"#).await;
+    assert_eq!(shop.opt_outs("ann").await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_has_the_history_of_a_dropped_visitor() {
+    let shop = open(json!([]), json!({})).await;
+    visit(&shop, "v").await;
+    pass_days(&shop, 31).await;
+
+    let mut listed = Vec::new();
+    let mut page = shop.node.ok("GET", "/api/v1/profiles?history=true", "").await;
+    while let Some(cursor) = page["nextCursor"].as_str().map(str::to_owned) {
+        listed.append(page["items"].as_array_mut().unwrap());
+        page = shop.node.ok("GET", &format!("/api/v1/profiles?history=true&cursor={cursor}"), "").await;
+    }
+    listed.append(page["items"].as_array_mut().unwrap());
+
+    let visitor = listed.iter().find(|profile| profile["customerId"] == "visitor:web:v").unwrap();
+    assert_eq!(visitor["history"][0]["outcome"], "impression");
 }
 
 #[tokio::test(start_paused = true)]
@@ -405,9 +445,9 @@ async fn a_proposition_is_positive_evidence_once_even_if_its_visitor_is_evicted_
         shop.node.clock.advance(Duration::from_secs(1));
         visit(&shop, number).await;
     }
-    assert!(!exists(&shop, "visitor:23:first").await);
+    assert!(shop.is_dropped("visitor:23:first").await);
     shop.get(ad["events"][0]["url"].as_str().unwrap()).await;
-    assert_eq!(shop.history("visitor:23:first").await.1, ["conversion"]);
+    assert_eq!(shop.history("visitor:23:first").await.1, ["click", "conversion"]);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(
         shop.node.ok("GET", "/api/v1/offers/Bike/propensity", "").await["global"],

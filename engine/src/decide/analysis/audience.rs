@@ -13,6 +13,7 @@ use crate::keys::{CustomerId, Revision, Slot};
 use crate::learn::NOTHING;
 use crate::model::metric::Dimension;
 use crate::model::rule::{RuleConfig, RuleType};
+use crate::profile::apply::visitors::Visitors;
 use crate::profile::state::view::{Instant, Subject};
 use crate::profile::store::access::StateReader;
 use crate::profile::store::shard::ShardState;
@@ -148,7 +149,7 @@ impl Audience {
         let mut rows = Vec::new();
         binding.follow(&snapshot.names, symbols);
 
-        for profile in state.listed_profiles(&snapshot.tenant, include_visitors) {
+        for profile in state.listed_profiles(&snapshot.tenant, Visitors::current_if(include_visitors)) {
             if !is_wanted() {
                 return None;
             }

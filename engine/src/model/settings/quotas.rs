@@ -24,14 +24,12 @@ record! {
         pub erasures: u64 => "erasures" = 10_000_000,
         /// The maximum number of site visitors. Beyond it, the visitors who have been idle longest are evicted.
         pub visitors: u64 => "visitors" = 10_000_000,
-        /// The maximum bytes of visitors in memory, including responses kept for retries. Beyond it, the visitors who
-        /// have been idle longest are evicted.
+        /// The maximum bytes of the data that visitors lose when they are dropped: attributes, segments, rows and events.
+        /// Beyond it, the visitors who have been idle longest are evicted.
         pub visitor_bytes: u64 => "visitorBytes" = 8 << 30,
-        /// The maximum bytes of the orders of visitors. Orders stay when their visitor expires or is evicted.
-        pub visitor_order_bytes: u64 => "visitorOrderBytes" = 8 << 30,
-        /// The maximum number of 9-byte entries that keep impressions and outcomes after their visitor has expired or was
-        /// evicted. Until then, each proposition and outcome of a visitor reserves seven.
-        pub visitor_outcomes: u64 => "visitorOutcomes" = 2_000_000_000,
+        /// The maximum bytes of the propositions, outcomes, orders, counters and links of visitors. They stay for at least
+        /// the outcome window, also if their visitor expires or is evicted.
+        pub visitor_history_bytes: u64 => "visitorHistoryBytes" = 16 << 30,
         /// The maximum number of visitors with opt-outs.
         pub visitor_opt_outs: u64 => "visitorOptOuts" = 25_000_000,
         /// The maximum number of erased visitors who are listed so that a restore can erase them again.
@@ -93,12 +91,10 @@ choice! {
         Erasures => "erasures",
         /// Profiles of site visitors.
         Visitors => "visitors",
-        /// Bytes of the profiles of site visitors.
+        /// Bytes that site visitors lose in an expiry or an eviction.
         VisitorBytes => "visitorBytes",
-        /// Bytes of the orders of site visitors.
-        VisitorOrderBytes => "visitorOrderBytes",
-        /// Impressions and outcomes of visitors, which stay after an expiry or an eviction.
-        VisitorOutcomes => "visitorOutcomes",
+        /// Bytes of the histories of site visitors, which stay after an expiry or an eviction.
+        VisitorHistoryBytes => "visitorHistoryBytes",
         /// Visitors with opt-outs.
         VisitorOptOuts => "visitorOptOuts",
         /// Records of erased site visitors, kept so that a restored backup can erase them again.
@@ -113,9 +109,8 @@ choice! {
 impl ShardTable {
     /// Returns true if the table's entries expire, so soon that a caller can wait for room in a full table.
     pub fn expires(self) -> bool {
-        use ShardTable::{Names, ProfileBytes, Profiles, VisitorOptOuts, VisitorOrderBytes, VisitorOutcomes};
-        !self.evicts()
-            && !matches!(self, Profiles | ProfileBytes | Names | VisitorOptOuts | VisitorOrderBytes | VisitorOutcomes)
+        use ShardTable::{Names, ProfileBytes, Profiles, VisitorHistoryBytes, VisitorOptOuts};
+        !self.evicts() && !matches!(self, Profiles | ProfileBytes | Names | VisitorHistoryBytes | VisitorOptOuts)
     }
 
     /// Returns true if the table makes room by evicting visitors, or by dropping the oldest days.
@@ -161,8 +156,7 @@ impl Quotas {
             ShardTable::Erasures => self.erasures,
             ShardTable::Visitors => self.visitors,
             ShardTable::VisitorBytes => self.visitor_bytes,
-            ShardTable::VisitorOrderBytes => self.visitor_order_bytes,
-            ShardTable::VisitorOutcomes => self.visitor_outcomes,
+            ShardTable::VisitorHistoryBytes => self.visitor_history_bytes,
             ShardTable::VisitorOptOuts => self.visitor_opt_outs,
             ShardTable::VisitorErasures => self.visitor_erasures,
             ShardTable::SiteOutcomeKeys => self.site_outcome_keys,

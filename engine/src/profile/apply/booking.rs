@@ -178,25 +178,6 @@ impl InteractionHistory {
         self.orders.put(&orders);
     }
 
-    /// Returns a history with only these orders, and the counts that follow from them. Experiments are left out.
-    pub(super) fn of_orders(orders: &[OrderFacts], now: Timestamp) -> Self {
-        let mut history = InteractionHistory::default();
-        for order in orders {
-            history.update_counters(&[], &contribution(order), now);
-
-            for unit in order.units.iter().filter(|unit| unit.state == UnitState::Taken) {
-                if let TakeAccount::Profile { window, .. } = unit.account
-                    && window.still_counts(unit.at, now)
-                {
-                    history.count_use(unit.cap, window, unit.at);
-                }
-            }
-        }
-
-        history.orders.put(orders);
-        history
-    }
-
     /// Books a difference in outcomes, experiments and metrics. Returns true if a metric lost its minimum or maximum.
     fn update_counters(&mut self, before: &[Contribution], after: &Contribution, now: Timestamp) -> bool {
         let (removed, added) = difference(before, after, |counts| &counts.outcomes);

@@ -361,8 +361,7 @@ impl Profile {
         let unnamed = facts.outcomes_of(offer).filter(|known| !known.is_named);
         let implied = unnamed.filter(is_guess).filter_map(OutcomeFact::booked);
         let guessed = implied.filter(|booked| booked.is_in_profile && booked.at <= at).count();
-        let was_shown = facts.contacts_by(offer, at).any(|contact| contact.was_shown && contact.was_proposed);
-        !is_proposed && !was_shown && self.exposures.of_offer(offer).filter(is_earlier).nth(guessed).is_none()
+        !is_proposed && self.exposures.of_offer(offer).filter(is_earlier).nth(guessed).is_none()
     }
 
     /// Returns true if a server makes the claim, and an imported impression of its offer came by time `at`.
@@ -390,11 +389,9 @@ impl Profile {
             .exposures
             .of_offer(offer)
             .any(|seen| is_earlier(&seen) && !seen.is_imported() && !guessed.contains(&seen.at()))
-            || facts.outcomes().iter().any(|known| known.order.is_none() && is_earlier(&known.shown))
-            || facts.contacts_by(offer, at).any(|contact| contact.had_outcome);
+            || facts.outcomes().iter().any(|known| known.order.is_none() && is_earlier(&known.shown));
 
         trust == Trust::Key && has_met
-            || facts.dropped_propositions(&outcome).next().is_some()
             || self.was_withheld(offer, false, at)
             || facts.proposition_for(outcome).is_some()
     }

@@ -134,7 +134,6 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Replaces a profile with a suppression of its opt-outs and orders, and gives back the units that it holds.
     pub(crate) fn erase(&mut self, id: ProfileId) {
-        self.take_contacts(&id);
         let profile = self.open_profile(&id);
         let history = profile.interactions.as_ref();
         let orders = history.map(|history| history.orders_after_erasure(&id.customer)).unwrap_or_default();

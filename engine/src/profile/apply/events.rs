@@ -23,7 +23,6 @@ impl<L: StateReader> Draft<'_, L> {
             Some(order) if self.repeats_erased_order(&profile, order)? => {}
             Some(order) => {
                 self.check_order_is_own(&id, &profile, order)?;
-                self.restore_contacts(&id, &mut profile);
                 let fact = order.fact(self.trust.into(), at, None, &event.metrics.feeds);
                 let recorded = self.record_fact(&id, &mut profile, order, &fact, Default::default())?;
                 profile.interactions.get_or_insert_default().metrics.forget(&event.metrics.deleted);

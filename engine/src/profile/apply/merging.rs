@@ -404,7 +404,6 @@ impl<L: StateReader> Draft<'_, L> {
             unlink(profile, self.now());
         }
         profile.check_active(self.now())?;
-        self.restore_contacts(&ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() }, profile);
         let interactions = profile.interactions.get_or_insert_default();
         if interactions.merges.is_open() {
             return Err(Refusal::Unmergeable(Unmergeable::Busy));
@@ -459,7 +458,6 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let hash = self.digest_of_person(&merge.tenant, &from);
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
-        self.restore_contacts(&id, profile);
         let target = profile.interactions.get_or_insert_default();
         target.adopt_erased_orders();
         if let Some(source) = &other.interactions {

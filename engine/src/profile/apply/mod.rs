@@ -8,7 +8,6 @@ pub mod erasures;
 mod events;
 mod fact_quota;
 pub(super) mod generation;
-pub mod kept;
 mod linking;
 pub mod merging;
 pub mod opt_outs;

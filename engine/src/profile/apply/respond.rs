@@ -10,7 +10,6 @@ use crate::keys::{CapKey, Micros, OfferKey};
 use crate::model::settings::Sentiment;
 use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::fact_quota::Write;
-use crate::profile::apply::kept::KeptOutcomes;
 use crate::profile::apply::linking::places::Move;
 use crate::profile::apply::linking::{Joined, Spare};
 use crate::profile::apply::{Outcome, Refusal, Responded};
@@ -49,13 +48,6 @@ impl<L: StateReader> Draft<'_, L> {
             |named: &PropositionFact| profile.offer_facts().proposition(respond.offer, named.id()).is_none();
         let brought = respond.named_proposition(self.now()).filter(is_unknown);
 
-        // The offer may have had outcomes before its visitor was dropped. A refund joins no proposition.
-        let is_refund = respond.order.as_deref().is_some_and(|order| order.is_refund());
-        if !is_refund && (respond.proposition.is_none() || brought.is_some()) {
-            self.restore_contacts(&id, &mut profile);
-            brought.into_iter().for_each(|proposition| self.restore_outcomes(&id, &mut profile, respond, proposition));
-        }
-
         let responded = match respond.order.as_deref() {
             Some(order) => self.record_order(&id, &mut profile, respond, order)?,
             None if respond.opt_out.is_some() && !self.has_room(&profile, Write::Reversal) => {
@@ -88,9 +80,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Counts an outcome without an order, and adds it to the history.
     fn record(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) -> Result<Responded, Refusal> {
         let now = self.now();
-        let repeat = is_repeat(profile, respond)
-            || self.is_repeated_by_page(profile, respond)
-            || self.confirm_dropped(profile, respond);
+        let repeat = is_repeat(profile, respond) || self.is_repeated_by_page(profile, respond);
         let mut answer = Responded { repeat, ..Responded::default() };
 
         // A page can repeat an outcome at will, so experiments hear it once for each offer and day.
@@ -137,21 +127,6 @@ impl<L: StateReader> Draft<'_, L> {
             self.confirm_mentions(id, profile, respond.offer, seen_at, true);
         }
         Ok(answer)
-    }
-
-    /// Lets a view confirm an impression that a dropped visitor's outcome has implied. Returns true if it does.
-    fn confirm_dropped(&self, profile: &mut Profile, respond: &Respond) -> bool {
-        if respond.outcome != IMPRESSION || respond.withheld || profile.offer_facts().contacts().is_empty() {
-            return false;
-        }
-
-        let facts = &mut profile.interactions.get_or_insert_default().offers;
-        let named = respond.named_proposition(self.now());
-        let is_confirmed = facts.confirm_dropped(respond.fact(self.origin(), self.now()), named);
-        if let Some(proposition) = named.filter(|_| is_confirmed) {
-            KeptOutcomes::default().restore(facts, proposition);
-        }
-        is_confirmed
     }
 
     /// Returns true for a page's click without a token, or its view that finds no proposition, after another such
@@ -207,14 +182,12 @@ impl<L: StateReader> Draft<'_, L> {
             respond.outcome == IMPRESSION || named_outcomes(profile, respond).any(|known| known.outcome == IMPRESSION);
         let fact = if is_shown { respond.fact(self.origin(), at) } else { respond.implying_fact(self.origin(), at) };
 
-        let was_proposed = profile.offer_facts().dropped_propositions(&fact).next().is_some();
         let joined = self.add_outcome(id, profile, fact, answer);
         if let Some(reservations) = reservations {
-            let was_proposed = was_proposed || joined.proposition.is_some();
-            if respond.order.is_some() && !was_proposed && !answer.repeat {
+            if respond.order.is_some() && joined.proposition.is_none() && !answer.repeat {
                 return Err(Refusal::NotProposed);
             }
-            self.check_reserved(respond, (&joined, was_proposed), &reservations)?;
+            self.check_reserved(respond, &joined, &reservations)?;
         }
 
         self.learn(id, profile, respond, is_first);
@@ -223,18 +196,13 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// A page's impression needs a reservation of each strict global cap. A soft cap reserves nothing, so the sender's
     /// share bounds a reported impression, and an implied one needs a proposition.
-    fn check_reserved(
-        &self,
-        respond: &Respond,
-        (joined, was_proposed): (&Joined, bool),
-        reservations: &[Reservation],
-    ) -> Result<(), Refusal> {
+    fn check_reserved(&self, respond: &Respond, joined: &Joined, reservations: &[Reservation]) -> Result<(), Refusal> {
         let is_reported = respond.outcome == IMPRESSION && joined.confirmed.is_none();
         let lacks_unit = |unit: &CapTake| {
             let TakeAccount::Global { account, .. } = unit.account else { return false };
             let is_own = |held: &Reservation| Some((held.decision, held.rank)) == joined.proposition;
             match self.reader().account(account).is_some_and(|held| held.left().is_some()) {
-                true => joined.has_implied && !was_proposed,
+                true => joined.has_implied && joined.proposition.is_none(),
                 false => !reservations.iter().any(|held| held.cap == unit.cap && is_own(held)),
             }
         };

@@ -1,5 +1,6 @@
 //! Checks a command's writes against its tenant's quotas (docs/reference/limits.md).
 
+use crate::catalog::TenantCatalog;
 use crate::keys::TenantId;
 use crate::limits::{
     ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, EVICTIONS_PER_COMMAND, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
@@ -12,20 +13,17 @@ use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::{Evictions, Trust};
 use crate::profile::command::{MergeStep, ShardOp};
-use crate::profile::ledger::contact::Contact;
 use crate::profile::ledger::facts::Order;
 use crate::profile::slots::SLOTS;
 use crate::profile::state::Profile;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::View;
 use crate::profile::store::usage::Usage;
-use crate::time::Timestamp;
+use crate::time::{SECOND_MS, Timestamp};
 
 /// The bytes that a decision without an API key needs for its outcomes. A new profile with three impressions takes
 /// about half as much.
 const IMPRESSION_BYTES: u64 = 2_048;
-/// The entries of `visitorOutcomes` that a visitor's proposition and its impression reserve.
-const IMPRESSION_KEYS: u64 = 2 * Contact::KEYS as u64;
 
 /// Returns the length and the limit of each part of a profile that refuses calls when it is full.
 fn lengths(profile: &Profile, priority: Priority, names: &Names<'_>) -> [(usize, usize); 12] {
@@ -76,7 +74,7 @@ pub enum Pressure {
     /// Only quotas apply.
     #[default]
     None,
-    /// Visitor data may not grow: each new visitor evicts another.
+    /// The table `visitorBytes` may not grow: each new visitor evicts another.
     Tight,
     /// Calls without an API key get no offers. They store only opt-outs, visitors, and the outcomes of visitors' decisions.
     Scarce,
@@ -92,6 +90,12 @@ impl ShardOp {
         matches!(self, ShardOp::Event(_))
             || matches!(self, ShardOp::Respond(respond) if respond.client_time.is_some())
             || matches!(self, ShardOp::PatchProfile { patch, .. } if patch.as_of.is_some())
+    }
+
+    /// Returns true if the operation can add to a history. A merge only moves what a profile has.
+    fn adds_facts(&self) -> bool {
+        use ShardOp::{Codes, Event, Hold, Past, Respond, Take};
+        matches!(self, Take(_) | Respond(_) | Event(_) | Past(_) | Hold(_) | Codes(_))
     }
 
     /// Returns true for an outcome that names its decision.
@@ -178,9 +182,17 @@ pub struct Allowance<'a> {
     pub slots: u16,
     /// The shortage of memory on this node.
     pub pressure: Pressure,
+    /// The tenant's outcome window in seconds.
+    pub outcome_seconds: u32,
 }
 
-impl Allowance<'_> {
+impl<'a> Allowance<'a> {
+    /// Returns the limits of a tenant in a shard that holds this many `slots`.
+    pub fn new(catalog: &'a TenantCatalog, slots: u16, pressure: Pressure) -> Self {
+        let outcome_seconds = u32::try_from(catalog.outcome_window_ms() / SECOND_MS).unwrap_or(u32::MAX);
+        Allowance { quotas: catalog.quotas(), slots, pressure, outcome_seconds }
+    }
+
     /// Refuses writes that add to a full table, and returns the visitors and keys to evict, if any. With an API key,
     /// the write that fills a table succeeds, unless it adds names. O(1) for a call with an API key about a customer,
     /// while no table is full.
@@ -192,11 +204,9 @@ impl Allowance<'_> {
         draft: &Draft<'_, View<'_>>,
     ) -> Result<Option<Evictions>, Refusal> {
         use ShardTable::{
-            Names, ProfileBytes, Profiles, SiteOutcomeKeys, VisitorBytes, VisitorOptOuts, VisitorOrderBytes,
-            VisitorOutcomes, Visitors,
+            Names, ProfileBytes, Profiles, SiteOutcomeKeys, VisitorBytes, VisitorHistoryBytes, VisitorOptOuts, Visitors,
         };
         let reader = *draft.reader();
-        let now = draft.now();
         let has_key = draft.trust == Trust::Key;
         if has_key && priority == Priority::Transfer {
             return Ok(None);
@@ -210,7 +220,7 @@ impl Allowance<'_> {
         // Decisions for visitors stop before outcomes do, so that the offers that were shown still count.
         // A page's pixel may belong to a decision that a server has made.
         let is_outcome = matches!(op, ShardOp::Respond(_) | ShardOp::Event(_));
-        let limit = |table| match table == VisitorOutcomes && is_outcome {
+        let limit = |table| match table == VisitorHistoryBytes && is_outcome {
             true => self.limit(table, Priority::OptOut, has_key || op.names_decision()),
             false => self.limit(table, priority, has_key),
         };
@@ -238,21 +248,15 @@ impl Allowance<'_> {
             return Err(Refusal::QuotaExceeded(SiteOutcomeKeys));
         }
         after[SiteOutcomeKeys] = before[SiteOutcomeKeys];
-        // Only a drop adds keys to this table, and the visitor's facts have reserved those.
-        after[VisitorOutcomes] = before[VisitorOutcomes];
         for (id, profile) in &writes.profiles {
             after.replace(&id.customer.0, reader.profile(id).as_deref(), profile);
             if !has_key {
                 check_half_of_profile(draft, id, profile, priority)?;
             }
         }
-        // Other writes can only join a stored order to an offer, and must not wait for room for orders.
-        if op.order().is_none() && !matches!(op, ShardOp::Past(_)) {
-            after[VisitorOrderBytes] = before[VisitorOrderBytes];
-        }
-        // An opt-out or a refund must not wait for room for its outcome.
-        if priority == Priority::OptOut {
-            after[VisitorOutcomes] = before[VisitorOutcomes];
+        // An opt-out, a refund or a sign-in must not wait for room in the visitors' histories.
+        if priority == Priority::OptOut || !op.adds_facts() {
+            after[VisitorHistoryBytes] = before[VisitorHistoryBytes];
         }
 
         let grows = |table| after[table] > before[table];
@@ -266,9 +270,9 @@ impl Allowance<'_> {
         let needs_memory = match (priority, has_key) {
             (Priority::OptOut, true) => false,
             (Priority::OptOut, false) => grows(Profiles),
-            (Priority::Traffic, true) => grows(Profiles) || grows(VisitorOutcomes) && is_new(),
-            (_, true) => grows(ProfileBytes) || grows(VisitorOrderBytes),
-            (_, false) => refusing().any(|table| grows(table) && !(table == VisitorOutcomes && is_awaited)),
+            (Priority::Traffic, true) => grows(Profiles) || grows(VisitorHistoryBytes) && is_new(),
+            (_, true) => grows(ProfileBytes) || grows(VisitorHistoryBytes),
+            (_, false) => refusing().any(|table| grows(table) && !(table == VisitorHistoryBytes && is_awaited)),
         };
         if !has_key && self.pressure == Pressure::Low && grows(VisitorOptOuts) && is_new() {
             return Err(Refusal::QuotaExceeded(VisitorOptOuts));
@@ -290,7 +294,7 @@ impl Allowance<'_> {
         };
         let is_other = |id: &_| writes.profiles.iter().all(|(written, _)| written != id);
         let idlest = std::iter::once_with(|| reader.idlest(tenant)).flatten();
-        let mut idlest = idlest.filter(|(id, of)| is_other(id) && of.is_evictable(now)).take(EVICTIONS_PER_COMMAND);
+        let mut idlest = idlest.filter(|(id, of)| is_other(id) && !of.is_merging()).take(EVICTIONS_PER_COMMAND);
         let mut left = after;
         let mut visitors = Vec::new();
         while let Some(table) = [Visitors, VisitorBytes].into_iter().find(|table| left[*table] > room(*table)) {
@@ -366,8 +370,8 @@ impl Allowance<'_> {
         let used = reader.usage(&id.tenant);
         let is_full = |table, more| used[table] + more > self.limit(table, Priority::Traffic, false);
         if profile.map_or(id.customer.is_visitor() || trust.is_anonymous(), |of| of.visitor.is_some()) {
-            let table = ShardTable::VisitorOutcomes;
-            return if is_full(table, IMPRESSION_KEYS) { Err(Refusal::QuotaExceeded(table)) } else { Ok(()) };
+            let table = ShardTable::VisitorHistoryBytes;
+            return if is_full(table, IMPRESSION_BYTES) { Err(Refusal::QuotaExceeded(table)) } else { Ok(()) };
         }
 
         if is_full(ShardTable::ProfileBytes, IMPRESSION_BYTES) {

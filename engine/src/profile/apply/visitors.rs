@@ -1,26 +1,58 @@
-//! Visitors: profiles that expire when idle, and are evicted when their table is full (docs/adr/0055).
+//! Visitors: profiles that are dropped when they are idle, or when their table is full (docs/adr/0055, docs/adr/0081).
 //!
-//! A profile becomes a visitor's when it is created under a `visitor:` id, or by an anonymous call. When a visitor is
-//! dropped, its profile keeps only the opt-outs, the times of its links, and the orders with their experiments.
-//! The outcomes of its decisions go to the [key tables](super::kept).
+//! A profile becomes a visitor's when it is created under a `visitor:` id, or by an anonymous call. A drop removes the
+//! data that describes the visitor. A history with counts stays as it is until it expires, so a drop changes no count.
 
 use std::collections::BTreeSet;
 
+use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
 use crate::keys::{CustomerId, TenantId};
-use crate::limits::{ALIAS_UNEVICTABLE_MS, MERGED_MS, VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
+use crate::limits::{VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::{Caller, Evictions};
 use crate::profile::command::{ShardOp, TakeAccount};
+use crate::profile::ledger::event_log::EventLog;
 use crate::profile::ledger::offer_facts::Evidence;
-use crate::profile::state::merges::{EndedLink, unlink};
+use crate::profile::state::merges::Merges;
 use crate::profile::state::{InteractionHistory, Profile, Visitor};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
-use crate::profile::store::key_table::KeyKind;
+use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::tallies::evidence_rules::Provenance;
 use crate::time::{DAY_MS, Day, SECOND_MS, Timestamp};
 
 /// The prefix of the profile ids of a site's anonymous visitors.
 pub const VISITOR_PREFIX: &str = "visitor:";
+
+/// The visitors that a list of profiles has besides the customers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Visitors {
+    /// No visitor.
+    None,
+    /// The visitors who have not been dropped. A dropped one has lost the attributes and segments that rules read.
+    Current,
+    /// Also the dropped visitors who still have a history.
+    All,
+}
+
+impl Visitors {
+    /// Returns the meaning of a request's `includeVisitors`.
+    pub fn current_if(is_included: bool) -> Self {
+        if is_included { Visitors::Current } else { Visitors::None }
+    }
+
+    /// Returns true if `profile` is a customer's, or that of one of these visitors.
+    pub(crate) fn admits(self, profile: &Profile) -> bool {
+        let is_listed = match self {
+            Visitors::None => false,
+            Visitors::Current => profile.idle_since().is_some(),
+            Visitors::All => profile.has_data(),
+        };
+        is_listed || profile.visitor.is_none()
+    }
+}
 
 /// Returns the `visitorKey` in a visitor's profile id; `None` for any other id.
 pub fn visitor_key_of(id: &str) -> Option<&str> {
@@ -46,19 +78,24 @@ impl Profile {
         Some(self.visitor.as_ref().filter(|_| self.has_data() && !self.is_dropped())?.last_visit)
     }
 
-    /// Returns the time when a visitor is dropped. `None` for a customer, and during a merge.
+    /// Returns true for a visitor who has not returned since it was dropped.
+    pub fn is_dropped(&self) -> bool {
+        self.visitor.as_ref().is_some_and(|visitor| visitor.until.is_none())
+    }
+
+    /// Returns the time when a visitor is dropped, or when a dropped one next loses data. `None` for a customer, and
+    /// during a merge.
     pub(crate) fn expiry(&self) -> Option<Timestamp> {
         let visitor = self.visitor.as_ref().filter(|_| !self.is_merging())?;
         if !self.has_data() {
             return Some(visitor.opt_out_expiry());
         }
-        let alias = self.away().and_then(|away| away.leaving.until());
-        alias.max(Some(visitor.until))
+        Some(visitor.until.unwrap_or(visitor.history_until))
     }
 
-    /// Returns true if a visitor may be evicted. A recently merged visitor stays, because a backup needs both profiles.
-    pub(crate) fn is_evictable(&self, now: Timestamp) -> bool {
-        !self.is_merging() && self.away().is_none_or(|away| now.since_ms(away.at) >= ALIAS_UNEVICTABLE_MS)
+    /// Returns true if the profile has history that the counts of later calls depend on. O(1).
+    pub(crate) fn has_counts(&self) -> bool {
+        !self.exposures.is_empty() || self.interactions.as_ref().is_some_and(|history| history.has_counts())
     }
 
     /// Frees a visitor's interaction history if it holds only opt-outs, and moves the opt-outs into [`Visitor`].
@@ -82,42 +119,59 @@ impl Profile {
 }
 
 impl InteractionHistory {
-    /// Returns the history that a dropped visitor keeps, and its expiry; `None` without an order, a link or an
-    /// opt-out that a customer has received. The opt-outs expire at `opt_out_expiry`.
-    fn after_drop(&self, now: Timestamp, opt_out_expiry: Timestamp) -> Option<(InteractionHistory, Timestamp)> {
-        let orders: Vec<_> = self.orders.iter().collect();
-        let links = self.merges.all_ended_links(now);
-        let erased = self.merges.erased_orders();
-        let expiries = orders.iter().map(|order| order.until).chain(erased.iter().map(|order| order.until));
-        let moved = self.merges.moved_orders();
-        let expiries = expiries.chain(moved.iter().map(|order| order.until));
-        let given = if now < opt_out_expiry { self.merges.given_opt_outs() } else { &[] };
-        let expiries = expiries.chain(given.first().map(|_| opt_out_expiry));
-        let link_end = self.merges.link_end(now).filter(|end| keeps_link_end(*end, now));
-        let expiries = expiries.chain(link_end.map(|end| end.plus_ms(MERGED_MS)));
-        let until = expiries.chain(links.iter().map(EndedLink::expiry)).max()?;
+    fn has_counts(&self) -> bool {
+        // The pattern has no `..`, so that a new field must state whether it outlasts a drop.
+        let InteractionHistory {
+            offers,
+            orders,
+            outcomes,
+            older,
+            receipts,
+            cap_uses,
+            reservations,
+            policy_holds,
+            mandatory,
+            ghosts,
+            keyed,
+            pages,
+            bucketing_ids,
+            experiments,
+            merges,
+            codes,
+            code_holds,
+            // These only add details to the fields above, or to impressions.
+            older_until: _,
+            impression_values: _,
+            answered: _,
+            lapsed: _,
+            due: _,
+            // These describe the visitor.
+            events: _,
+            metrics: _,
+            write_times: _,
+            // These have an expiry of their own.
+            opt_outs: _,
+        } = self;
 
-        let mut kept = InteractionHistory::of_orders(&orders, now);
-        // A refund changes its order's experiments.
-        if orders.iter().any(|order| !order.experiments.is_empty()) {
-            kept.experiments.clone_from(&self.experiments);
-        }
-        kept.merges.change(|known| {
-            known.ended_links = links;
-            known.link_end = link_end;
-            known.given_opt_outs = given.to_vec();
-        });
-        kept.opt_outs.clone_from(&self.opt_outs);
-        kept.add_erased_orders(erased);
-        kept.merges.add_moved_orders(moved.iter().copied());
-        kept.merges.change(|known| known.is_dropped = true);
-        Some((kept, until))
+        let has_facts = offers.due().is_some()
+            || !(orders.is_empty() && outcomes.is_empty() && older.is_empty() && receipts.is_empty());
+        let has_units =
+            mandatory.is_some() || !(cap_uses.is_empty() && reservations.is_empty() && policy_holds.is_empty());
+        let has_answers = !(keyed.is_empty() && pages.is_empty() && codes.is_empty() && code_holds.is_empty());
+        let has_arm = !(ghosts.is_empty() && bucketing_ids.is_empty() && experiments.participations().is_empty());
+        has_facts || has_units || has_answers || has_arm || *merges != Merges::default()
     }
-}
 
-/// Returns true if a device that is dropped at `now` keeps the end of its last link in its profile.
-fn keeps_link_end(end: Timestamp, now: Timestamp) -> bool {
-    now < end.plus_ms(MERGED_MS)
+    /// Returns the time at which the last proposition, outcome, order, hold, experiment window or link expires.
+    /// A `visitor` also remembers who has received its opt-outs for as long as it has them. O(facts).
+    fn last_expiry(&self, visitor: &Visitor) -> Option<Timestamp> {
+        let facts = self.orders.iter().map(|order| order.until).chain(self.offers.last_expiry());
+        let holds = self.code_holds.iter().map(|hold| hold.expires_at);
+        let held = self.reservations.iter().map(|held| held.expires_at).chain(holds);
+        let windows = self.experiments.participations().iter().flat_map(|part| &part.windows);
+        let given = self.merges.given_opt_outs().first().map(|_| visitor.opt_out_expiry());
+        facts.chain(held).chain(windows.map(|window| window.end())).chain(self.merges.expiries()).chain(given).max()
+    }
 }
 
 impl Visitor {
@@ -174,18 +228,21 @@ impl<L: StateReader> Draft<'_, L> {
         profile.unpack_opt_outs();
         // Other ids lead to the target of a merge, so the target must stay.
         let is_target = profile.merges().is_some_and(|merges| !merges.arrivals().is_empty());
-        let mut earlier = profile.visitor.take().map(|visitor| visitor.until);
-        if profile.is_dropped() {
-            profile.interactions.get_or_insert_default().merges.change(|known| known.is_dropped = false);
-            earlier = None;
+        let earlier = profile.visitor.take();
+        if !is_visit || is_target {
+            return;
         }
 
-        if is_visit && !is_target {
-            let idle = now.plus_ms(i64::from(caller.idle_seconds) * SECOND_MS);
-            let until = earlier.max(windows_end(op, now)).map_or(idle, |until| until.max(idle));
-            profile.visitor = Some(Box::new(Visitor { last_visit: now, until, opt_outs: Box::default() }));
-            profile.pack_opt_outs();
-        }
+        let idle = now.plus_ms(i64::from(caller.idle_seconds) * SECOND_MS);
+        let until = earlier.as_ref().and_then(|earlier| earlier.until).map_or(idle, |until| until.max(idle));
+
+        let answerable = now.plus_ms(i64::from(caller.outcome_seconds) * SECOND_MS);
+        let others = earlier.map(|earlier| earlier.history_until).into_iter().chain(windows_end(op, now));
+        let history_until = others.fold(until.max(answerable), Timestamp::max);
+
+        let visitor = Visitor { last_visit: now, until: Some(until), history_until, opt_outs: Box::default() };
+        profile.visitor = Some(Box::new(visitor));
+        profile.pack_opt_outs();
     }
 
     /// Drops the visitors and keys that the leader has chosen.
@@ -202,45 +259,60 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Deletes a visitor's data, except unexpired opt-outs and orders. Releases the visitor's reserved units,
-    /// and keeps the visitor's results in the totals of experiments.
+    /// Removes a visitor's attributes, segments, rows and events. Deletes the rest too, unless it has counts that have
+    /// not expired.
     pub(crate) fn drop_visitor(&mut self, id: ProfileId) {
-        let mut profile = self.open_profile(&id);
-        let now = self.now();
-        unlink(&mut profile, now);
-        let mut history = profile.interactions.unwrap_or_default();
-        history.give_back(self, |_| true);
+        let profile = self.open_profile(&id);
+        let has_counts = profile.has_counts();
+        let Profile { visitor: Some(mut visitor), exposures, interactions, .. } = profile else { return };
+        let mut history = interactions.unwrap_or_default();
 
-        let link_end = history.merges.link_end(now).filter(|end| !keeps_link_end(*end, now));
-        self.keep_outcomes(&id, &history.offers, link_end);
-        self.close_counted_days(&id, &history);
-
-        let opt_out_expiry = profile.visitor.as_deref().map_or(now, Visitor::opt_out_expiry);
-        let kept = history.after_drop(now, opt_out_expiry);
-        if kept.as_ref().is_none_or(|(kept, _)| kept.experiments.participations().is_empty()) {
-            self.tally(&id.tenant, history.experiments.participations().iter().cloned().map(TallyUpdate::Departure));
+        visitor.until = None;
+        visitor.history_until = history.last_expiry(&visitor).unwrap_or_default().max(visitor.history_until);
+        if !has_counts || visitor.history_until <= self.now() {
+            return self.delete_history(id, *history, *visitor);
         }
 
-        if let Some((kept, until)) = kept {
-            let visitor = profile.visitor.map(|visitor| Box::new(Visitor { until, ..*visitor }));
-            return self
-                .store_profile(id, Profile { visitor, interactions: Some(Box::new(kept)), ..Profile::default() });
-        }
+        history.events = EventLog::default();
+        history.write_times.clear();
+        let dropped = Profile { visitor: Some(visitor), exposures, interactions: Some(history), ..Profile::default() };
+        self.store_profile(id, dropped);
+    }
 
-        let visitor = profile.visitor.filter(|_| now < opt_out_expiry);
-        let visitor = visitor.map(|visitor| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..*visitor }));
+    /// Leaves a dropped visitor only its unexpired opt-outs, and keeps its results in the totals of experiments.
+    fn delete_history(&mut self, id: ProfileId, history: InteractionHistory, visitor: Visitor) {
+        self.tally(&id.tenant, history.experiments.participations().iter().cloned().map(TallyUpdate::Departure));
+
+        let has_opt_outs = self.now() < visitor.opt_out_expiry();
+        let visitor = has_opt_outs.then(|| Box::new(Visitor { opt_outs: history.opt_outs.into(), ..visitor }));
         self.writes.profiles.push((id, Profile { visitor, ..Profile::default() }));
     }
 
-    /// Keeps a visitor whose history is deleted from counting again for learning or experiments. Calls
-    /// [`Draft::close_day`] for today and yesterday, if the visitor counted on that day.
+    /// Notes whether a visitor whose `history` leaves in a merge has counted for learning or an experiment today or
+    /// yesterday. Otherwise a caller could sign out, and count again under the same id. A note lasts through the next day.
     pub(crate) fn close_counted_days(&mut self, id: &ProfileId, history: &InteractionHistory) {
         let enrolled = history.experiments.participations().iter().filter_map(|part| part.began()).map(Day::of);
         let counted = history.offers.propositions().iter().filter(|known| known.evidence != Evidence::Nothing);
         let counted = counted.map(|known| Day::of(known.shown.at()));
         let today = Day::of(self.now());
+
         for day in enrolled.chain(counted).filter(|day| today.since(*day) < 2).collect::<BTreeSet<_>>() {
-            self.close_day(id, day);
+            let until = Timestamp((i64::from(day.0) + 2) * DAY_MS);
+            let entry = KeyEntry { digest: self.digest_of_day(id, day), tag: 0, until };
+            self.writes.keys.push((id.tenant.clone(), KeyKind::SiteOutcome, entry));
         }
+    }
+
+    /// Returns true if a decision of `day` may count for learning and experiments. The caller's address must be within
+    /// its limit, and [`Draft::close_counted_days`] must not have noted the day.
+    pub(crate) fn may_count(&self, id: &ProfileId, provenance: Provenance, day: Day) -> bool {
+        let note = || self.reader().key(&id.tenant, KeyKind::SiteOutcome, self.digest_of_day(id, day), self.now());
+        !(provenance.is_excess || provenance.trust.is_anonymous() && note().is_some())
+    }
+
+    /// Returns the key of a day on which `id` has counted. It lies in the slot of `id`, and so moves with the id.
+    fn digest_of_day(&self, id: &ProfileId, day: Day) -> u64 {
+        let hash = xxh3_64_with_seed(&day.0.to_le_bytes(), !xxh3_64(id.customer.0.as_bytes()));
+        self.reader().share().key.slot(&id.tenant, &id.customer.0).digest(hash)
     }
 }

@@ -30,7 +30,6 @@ use crate::limits::KEPT_ANSWER_BYTES;
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::Window;
-use crate::profile::apply::kept::KeptOutcomes;
 use crate::profile::command::cap_takes::CapTakes;
 use crate::profile::command::decision::{Decision, Ghost};
 use crate::profile::command::handover::HandoverStep;
@@ -560,8 +559,6 @@ pub struct Respond {
     pub is_bare_opt_out: bool,
     /// The holdouts by which a merge decides `withheld` again; `None` for an order, and if the sender has left no doubt.
     pub holdouts: Option<Holdouts>,
-    /// The earlier outcomes of the proposition in a dropped visitor's profile, if that visitor's id was merged into this profile since.
-    pub kept: Option<Box<KeptOutcomes>>,
     /// The changes to behavioral metrics, for the outcome and for the impression that it may imply.
     pub metrics: MetricUpdates,
 }

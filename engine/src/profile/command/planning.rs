@@ -141,7 +141,6 @@ pub fn plan_respond(
         withheld: request.withheld,
         is_bare_opt_out: false,
         holdouts,
-        kept: None,
         metrics: MetricUpdates::default(),
     }
 }

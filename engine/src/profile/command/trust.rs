@@ -51,6 +51,8 @@ pub struct Caller {
     pub trust: Trust,
     /// The tenant's `visitorIdleSeconds`; 0 if the command does not count as a visit.
     pub idle_seconds: u32,
+    /// The tenant's outcome window in seconds. A visitor's history stays that long after a visit.
+    pub outcome_seconds: u32,
     /// The date in the tenant's time zone, which reports count the command under.
     pub day: Day,
     /// The tenant's `reportBytes`; `None` if the command adds nothing to reports.
@@ -68,6 +70,6 @@ pub struct Caller {
 pub struct Evictions {
     /// The ids of the visitors to evict. All belong to the command's tenant.
     pub visitors: Vec<CustomerId>,
-    /// True if `siteOutcomeKeys` has no room for the command's own key, or for the days on which the visitors have counted.
+    /// True if `siteOutcomeKeys` has no room for the command's own key.
     pub drops_keys: bool,
 }

@@ -10,7 +10,6 @@ use crate::keys::{ChannelKey, OfferKey};
 use crate::profile::ledger::offer_facts::{OfferFacts, OutcomeFact, PropositionFact, PropositionId};
 use crate::profile::packed::impressions::Impressions;
 use crate::profile::state::Exposure;
-use crate::time::Timestamp;
 
 /// The attribution of one outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,11 +34,6 @@ pub(crate) fn attribute(facts: &OfferFacts, offer: OfferKey, history: &Impressio
     });
 
     let mut work = Attribution { facts, offer, links: links.collect(), shown: BTreeSet::new() };
-    // An impression without a proposition covers all outcomes without one, even earlier ones.
-    if facts.contacts_by(offer, Timestamp::FOREVER).any(|contact| contact.was_shown && !contact.was_proposed) {
-        work.shown.insert(None);
-    }
-
     work.supersede();
     work.join();
     work.imply(history);
@@ -178,16 +172,7 @@ impl<'a> Attribution<'a> {
             let candidates =
                 by_channel.entry(channel).or_insert_with(|| Candidates::new(self.facts, self.offer, channel));
 
-            let chosen = choose(candidates, outcome, &self.shown);
-
-            // A reaction prefers a shown proposition, even one that was dropped with a visitor. A later view of that one is unlinked.
-            let prefers_dropped = outcome.outcome != IMPRESSION
-                && !self.shown.contains(&chosen)
-                && self
-                    .facts
-                    .dropped_propositions(outcome)
-                    .any(|contact| contact.was_shown || self.shown.contains(&None));
-            let proposition = chosen.filter(|_| !prefers_dropped);
+            let proposition = choose(candidates, outcome, &self.shown);
             self.links[place].proposition = proposition;
             if outcome.outcome == IMPRESSION {
                 self.shown.insert(proposition);
@@ -195,32 +180,9 @@ impl<'a> Attribution<'a> {
         }
     }
 
-    /// Returns true if the offer had a live impression before an `outcome`, in this profile or in a dropped one.
+    /// Returns true if the offer had a live impression before an `outcome`.
     fn was_shown_before(&self, outcome: &OutcomeFact, history: &Impressions) -> bool {
         history.of_offer(self.offer).any(|seen| !seen.is_imported() && seen.at() < outcome.shown.at())
-            || self.facts.contacts_by(self.offer, outcome.shown.at()).any(|contact| contact.was_shown)
-    }
-
-    /// Lets each dropped impression without a proposition stand for one that the outcomes at `places` would imply.
-    /// It takes the latest proposition that fits, because it would pass to another one if its own expired first.
-    fn credit_dropped_impressions(&mut self, places: &[usize]) {
-        let contacts = Vec::from_iter(self.facts.contacts_by(self.offer, Timestamp::FOREVER));
-        if contacts.is_empty() {
-            return;
-        }
-
-        let joined: BTreeSet<_> = places.iter().map(|place| self.links[*place].proposition).collect();
-        let is_unshown = |known: &&PropositionFact| {
-            let id = Some(known.id());
-            joined.contains(&id) && !self.shown.contains(&id)
-        };
-        let mut unshown = Vec::from_iter(self.facts.propositions_of(self.offer).filter(is_unshown));
-
-        for contact in contacts {
-            if let Some(place) = unshown.iter().rposition(|known| contact.could_show(known)) {
-                self.shown.insert(Some(unshown.remove(place).id()));
-            }
-        }
     }
 
     /// One outcome of each proposition without a reported impression implies one. So does one of the outcomes without a
@@ -233,8 +195,6 @@ impl<'a> Attribution<'a> {
         if first_unlinked.is_some_and(|link| self.was_shown_before(self.outcome(link), history)) {
             self.shown.insert(None);
         }
-
-        self.credit_dropped_impressions(&places);
 
         // An impression that counts already stays with its outcome.
         places.sort_by_key(|place| self.outcome(&self.links[*place]).booked().is_none());

@@ -7,7 +7,6 @@
 //! and `apply/linking/` keep up to date.
 
 pub(crate) mod attribution;
-pub mod contact;
 pub mod contribution;
 pub mod event_log;
 pub mod fact_set;

@@ -18,7 +18,6 @@ use crate::keys::{CapKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey}
 use crate::limits::UNJOINED_PROPOSITIONS_PER_PROFILE;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, DecisionId, Holdouts, TakeAccount};
-use crate::profile::ledger::contact::Contact;
 use crate::profile::packed::fact_list::{Fact, FactList, Marks, Summary};
 use crate::profile::packed::runs;
 use crate::profile::records::{Dimensions, Inherited, Origin, Uncounted};
@@ -144,7 +143,6 @@ pub struct OfferFacts {
     pub(crate) outcomes: FactList<OutcomeFact>,
     /// The withheld outcomes that count if a merge shows that the customer had met their offer.
     pub(crate) withheld: FactList<OutcomeFact>,
-    pub(super) contacts: FactList<Contact>,
 }
 
 impl Fact for PropositionFact {
@@ -293,12 +291,8 @@ impl OutcomeFact {
 }
 
 impl OfferFacts {
-    pub(crate) const EMPTY: OfferFacts = OfferFacts {
-        propositions: FactList::EMPTY,
-        outcomes: FactList::EMPTY,
-        withheld: FactList::EMPTY,
-        contacts: FactList::EMPTY,
-    };
+    pub(crate) const EMPTY: OfferFacts =
+        OfferFacts { propositions: FactList::EMPTY, outcomes: FactList::EMPTY, withheld: FactList::EMPTY };
 
     /// Returns the propositions, oldest first.
     pub fn propositions(&self) -> &FactList<PropositionFact> {
@@ -308,16 +302,6 @@ impl OfferFacts {
     /// Returns the outcomes, oldest first.
     pub fn outcomes(&self) -> &FactList<OutcomeFact> {
         &self.outcomes
-    }
-
-    /// Returns the summaries of the facts that were dropped with a visitor.
-    pub fn contacts(&self) -> &FactList<Contact> {
-        &self.contacts
-    }
-
-    /// Adds contacts, and combines them with those of the same offer and channel.
-    pub(crate) fn add_contacts(&mut self, contacts: impl Iterator<Item = Contact>) {
-        self.contacts = Contact::combine(self.contacts.iter().copied().chain(contacts)).into();
     }
 
     /// Returns the outcomes, and then the withheld outcomes.
@@ -357,6 +341,11 @@ impl OfferFacts {
     pub(crate) fn propositions_of(&self, offer: OfferKey) -> impl Iterator<Item = &PropositionFact> {
         let candidates = self.propositions.candidates(Marks::of_offer(offer)).map(|(_, known)| known);
         candidates.filter(move |known| known.shown.offer == offer)
+    }
+
+    /// Returns the channels on which `offer` was proposed, oldest first.
+    pub fn proposed_channels(&self, offer: OfferKey) -> Vec<ChannelKey> {
+        self.propositions_of(offer).map(|known| known.shown.channel).collect()
     }
 
     /// Returns the outcomes of one offer, oldest first, each with its index.
@@ -447,7 +436,6 @@ impl OfferFacts {
         });
 
         self.withheld.extend(other.withheld.iter().cloned());
-        self.add_contacts(other.contacts.iter().copied());
         self.propositions.rewrite(|list| {
             list.extend(other.propositions.iter());
             list.sort_dyn_by_key(PropositionFact::moment);
@@ -466,13 +454,19 @@ impl OfferFacts {
         });
     }
 
-    fn summaries(&self) -> [Summary; 4] {
-        [self.propositions.summary(), self.outcomes.summary(), self.withheld.summary(), self.contacts.summary()]
+    fn summaries(&self) -> [Summary; 3] {
+        [self.propositions.summary(), self.outcomes.summary(), self.withheld.summary()]
     }
 
     /// Returns the time at which the next fact expires; `None` if there are no facts. O(1).
     pub(crate) fn due(&self) -> Option<Timestamp> {
         self.summaries().into_iter().filter(|summary| summary.bytes > 0).map(|summary| summary.due).min()
+    }
+
+    /// Returns the time at which the last fact expires; `None` if there are no facts. O(facts).
+    pub(crate) fn last_expiry(&self) -> Option<Timestamp> {
+        let unlinked = self.all_outcomes().filter(|known| known.proposition().is_none()).map(|known| known.until);
+        self.propositions.iter().map(|known| known.until).chain(unlinked).max()
     }
 
     /// Drops the facts whose outcome window has ended. Returns the outcomes among them; `None` if no fact was due.
@@ -482,7 +476,6 @@ impl OfferFacts {
         let mut gone = self.drop_propositions(|proposition| proposition.until <= now);
         gone.extend(self.outcomes.extract(|outcome| outcome.rank == 0 && outcome.until <= now));
         gone.extend(self.withheld.extract(|outcome| outcome.until <= now));
-        self.contacts.extract(|contact| contact.expiry() <= now);
         Some(gone)
     }
 
@@ -538,8 +531,7 @@ impl Encode for OfferFacts {
         };
         runs::encode(self.propositions.len(), self.propositions.iter(), split, encoder)?;
         self.outcomes.encode(encoder)?;
-        self.withheld.encode(encoder)?;
-        self.contacts.encode(encoder)
+        self.withheld.encode(encoder)
     }
 }
 
@@ -553,8 +545,8 @@ impl<C> Decode<C> for OfferFacts {
             PropositionFact { decision, rank, shown, until, pending_seconds, sequence, is_joined, evidence }
         };
         let propositions = runs::decode(join, decoder)?.into();
-        let (outcomes, withheld, contacts) = Decode::decode(decoder)?;
-        Ok(OfferFacts { propositions, outcomes, withheld, contacts })
+        let (outcomes, withheld) = Decode::decode(decoder)?;
+        Ok(OfferFacts { propositions, outcomes, withheld })
     }
 }
 bincode::impl_borrow_decode!(OfferFacts);

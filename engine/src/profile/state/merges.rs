@@ -38,8 +38,6 @@ pub(crate) struct Known {
     pub(crate) former_ids: Vec<LoggedId>,
     /// True if the profile is a [suppression](super::suppression).
     pub(crate) is_erased: bool,
-    /// True if the profile is that of a dropped visitor, and stays only for its orders and ended links.
-    pub(crate) is_dropped: bool,
     /// The orders that the person had before an erasure, sorted by hash.
     pub(crate) erased_orders: Vec<ErasedOrder>,
     /// The orders that went to other profiles through the id's links, sorted by hash.
@@ -255,7 +253,7 @@ impl Merges {
     }
 
     /// Returns the unexpired links that have ended, including that of [`Merges::away`].
-    pub(crate) fn all_ended_links(&self, now: Timestamp) -> Vec<EndedLink> {
+    fn all_ended_links(&self, now: Timestamp) -> Vec<EndedLink> {
         let mut links = self.ended_links().to_vec();
         if let Some(&Away { merge, merged_before, leaving: Leaving::Unlinked { at, .. }, .. }) = self.away() {
             links.push(EndedLink { merge, span: Span { from: merged_before, until: at } });
@@ -462,6 +460,11 @@ impl Merges {
 
     /// Returns the time when [`Merges::lapse`] next has work to do.
     pub(crate) fn due(&self) -> Option<Timestamp> {
+        self.expiries().min()
+    }
+
+    /// Returns the expiry time of each record that has one.
+    pub(crate) fn expiries(&self) -> impl Iterator<Item = Timestamp> {
         let gone = self.away().and_then(|away| away.leaving.until()).filter(|until| *until < Timestamp::FOREVER);
         let former = self.former_ids().iter().map(|id| id.through.plus_ms(MERGED_MS));
         let erased = self.erased_orders().iter().map(|order| order.until);
@@ -469,7 +472,7 @@ impl Merges {
         let returning = self.0.iter().flat_map(|known| &known.returning).map(|(_, until)| *until);
         let link_end = self.stored_link_end().map(last_outcome_time);
         let links = self.ended_links().iter().map(EndedLink::expiry).chain(gone).chain(returning).chain(link_end);
-        self.arrivals().iter().filter_map(Arrival::expiry).chain(former).chain(orders).chain(links).min()
+        self.arrivals().iter().filter_map(Arrival::expiry).chain(former).chain(orders).chain(links)
     }
 
     /// Returns an upper bound on the decoded size of the merge records, in bytes.
@@ -515,11 +518,6 @@ impl Profile {
         self.interactions.as_ref().map(|interactions| &interactions.merges)
     }
 
-    /// Returns true if the profile is that of a dropped visitor, and stays only for its orders and ended links.
-    pub(crate) fn is_dropped(&self) -> bool {
-        self.merges().and_then(|merges| merges.0.as_ref()).is_some_and(|known| known.is_dropped)
-    }
-
     /// Returns the merge that moved this profile into another, or is about to.
     pub(crate) fn away(&self) -> Option<&Away> {
         self.merges()?.away()
@@ -532,7 +530,7 @@ impl Profile {
 }
 
 /// Returns the time from which a decision that was made at `decided_at` gets no outcomes, whatever the settings.
-pub(crate) fn last_outcome_time(decided_at: Timestamp) -> Timestamp {
+fn last_outcome_time(decided_at: Timestamp) -> Timestamp {
     decided_at.plus_ms(i64::from(OUTCOME_WINDOW_DAYS_MAX) * DAY_MS)
 }
 

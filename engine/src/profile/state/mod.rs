@@ -86,8 +86,10 @@ pub struct Profile {
 pub struct Visitor {
     /// Time of the last recorded visit.
     pub last_visit: Timestamp,
-    /// Expiry time of the visitor's data. Opt-outs are kept longer.
-    pub(crate) until: Timestamp,
+    /// The time at which the visitor is dropped for being idle; `None` once it has been dropped.
+    pub(crate) until: Option<Timestamp>,
+    /// The time before which a history with counts is not deleted. Opt-outs are kept longer.
+    pub(crate) history_until: Timestamp,
     /// The visitor's opt-outs, stored here to save memory while the profile has no interaction history.
     pub(crate) opt_outs: Box<[OptOut]>,
 }

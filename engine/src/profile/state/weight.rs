@@ -93,6 +93,13 @@ impl Profile {
         size_of::<Profile>() + self.packed_value_weight() + self.packed_fact_weight() + interactions + visitor
     }
 
+    /// Returns the part of the weight that a visitor loses when it is dropped, if its history stays.
+    pub(crate) fn droppable_weight(&self) -> usize {
+        let of_history =
+            |history: &InteractionHistory| history.events.weight() + size_of_val(history.write_times.as_slice());
+        self.packed_value_weight() + self.interactions.as_deref().map_or(0, of_history)
+    }
+
     fn packed_value_weight(&self) -> usize {
         let rows = self.rows.iter().map(|row| size_of_val(row) + row.1.weight()).sum::<usize>();
         self.attributes.weight() + size_of_val(&*self.segments) + rows

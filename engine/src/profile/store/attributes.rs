@@ -7,6 +7,7 @@ use crate::collections::{CollectByInsert, SortDyn};
 use crate::fields::record::choice;
 use crate::keys::TenantId;
 use crate::limits::{HINT_PROFILES_MAX, HINT_VALUES_MAX, HINT_VALUES_READ_MAX, WORD_CHARS_MAX};
+use crate::profile::apply::visitors::Visitors;
 use crate::profile::store::access::StateReader;
 use crate::profile::store::shard::ShardState;
 use crate::value::Value;
@@ -65,7 +66,7 @@ impl ShardState {
     pub fn count_values(&self, tenant: &TenantId, attribute: Option<&str>) -> ValueCounts {
         let Some(symbols) = self.symbols(tenant) else { return ValueCounts::new() };
         let wanted = attribute.and_then(|name| symbols.find(name));
-        let texts = self.listed_profiles(tenant, false).take(HINT_PROFILES_MAX).flat_map(|profile| {
+        let texts = self.listed_profiles(tenant, Visitors::None).take(HINT_PROFILES_MAX).flat_map(|profile| {
             let segments = profile.segments.iter().filter(|_| attribute.is_none());
             let mut texts = Vec::from_iter(segments.map(|segment| symbols.name(*segment).to_string()));
             for value in profile.all_values().filter_map(|values| values.get(wanted?, &symbols.words)) {

@@ -112,10 +112,13 @@ impl Profile {
     /// Quotas count this size. It follows from the weight, because measuring the encoding would slow down every decision.
     pub(super) fn resident_bytes(&self, customer: &str) -> usize {
         let weight = self.weight();
-        let of_id = PLACE_BYTES + customer.len();
-        let of_visitor = if self.visitor.is_some() { of_id } else { 0 };
         let saved = if weight <= PACKED_PROFILE_BYTES_MAX { self.saved_by_packing() } else { 0 };
-        of_id + of_visitor + weight - saved
+        PLACE_BYTES + customer.len() + self.visit_bytes(customer) + weight - saved
+    }
+
+    /// Returns the part of [`Profile::resident_bytes`] that a visitor takes in its shard's index of last visits.
+    pub(super) fn visit_bytes(&self, customer: &str) -> usize {
+        if self.idle_since().is_some() { PLACE_BYTES + customer.len() } else { 0 }
     }
 }
 

@@ -24,23 +24,15 @@ pub enum KeyKind {
     Event,
     /// Erased customers.
     Erasure,
-    /// Idempotency keys of outcomes that pages report without an API key, and the days on which dropped visitors have counted.
+    /// Idempotency keys of outcomes that pages report without an API key, and the days on which merged visitors have counted.
     SiteOutcome,
     /// Erased visitors.
     VisitorErasure,
-    /// The outcomes of the decisions of dropped visitors.
-    VisitorOutcome,
 }
 
 impl KeyKind {
-    pub(crate) const ALL: [KeyKind; 6] = [
-        KeyKind::Outcome,
-        KeyKind::Event,
-        KeyKind::Erasure,
-        KeyKind::SiteOutcome,
-        KeyKind::VisitorErasure,
-        KeyKind::VisitorOutcome,
-    ];
+    pub(crate) const ALL: [KeyKind; 5] =
+        [KeyKind::Outcome, KeyKind::Event, KeyKind::Erasure, KeyKind::SiteOutcome, KeyKind::VisitorErasure];
 
     pub(crate) fn table(self) -> ShardTable {
         match self {
@@ -49,7 +41,6 @@ impl KeyKind {
             KeyKind::Erasure => ShardTable::Erasures,
             KeyKind::SiteOutcome => ShardTable::SiteOutcomeKeys,
             KeyKind::VisitorErasure => ShardTable::VisitorErasures,
-            KeyKind::VisitorOutcome => ShardTable::VisitorOutcomes,
         }
     }
 }
@@ -156,24 +147,6 @@ impl KeyTable {
                 self.len += 1;
             }
         }
-    }
-
-    /// Removes the entry of a digest from the buckets that expire before `until`. It searches one page of each.
-    pub(crate) fn remove_before(&mut self, digest: u64, until: Timestamp) {
-        let slot = Slot::of(digest);
-        self.buckets.retain(|expiry, bucket| {
-            let page = bucket.get(slot).filter(|_| *expiry < until);
-            let Some(index) = page.and_then(|page| search(page, digest).ok()) else { return true };
-
-            let bucket = Arc::make_mut(bucket);
-            let page = bucket.change(slot);
-            page.remove(index);
-            self.len -= 1;
-            if page.is_empty() {
-                bucket.remove(slot);
-            }
-            !bucket.is_empty()
-        });
     }
 
     fn page_mut(&mut self, until: Timestamp, slot: Slot) -> &mut Vec<Packed> {

@@ -13,6 +13,7 @@ use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::apply::Refusal;
+use crate::profile::apply::visitors::Visitors;
 use crate::profile::command::table::ProfileTable;
 use crate::profile::records::report::ReportTable;
 use crate::profile::records::state::LogState;
@@ -418,7 +419,7 @@ impl ShardState {
         &self,
         tenant: &TenantId,
         segment: Option<&str>,
-        include_visitors: bool,
+        visitors: Visitors,
         enough: usize,
     ) -> (Vec<CustomerId>, Option<Slot>) {
         let Some(symbols) = self.symbols(tenant) else { return (Vec::new(), None) };
@@ -427,7 +428,7 @@ impl ShardState {
             let profile = entry.profile();
             let is_in =
                 segment.as_ref().is_none_or(|spellings| spellings.iter().any(|of| profile.segments.contains(of)));
-            is_in && self.is_listed(&profile, include_visitors)
+            is_in && self.is_listed(&profile, visitors)
         };
         read_page(self.used_slots(), enough, |slot| {
             self.stored_in(tenant, slot).filter(is_meant).map(|entry| CustomerId::new(entry.customer()))
@@ -438,14 +439,14 @@ impl ShardState {
     pub(crate) fn listed_profiles(
         &self,
         tenant: &TenantId,
-        include_visitors: bool,
+        visitors: Visitors,
     ) -> impl Iterator<Item = Cow<'_, Profile>> {
-        self.unsorted_of(tenant).filter(move |profile| self.is_listed(profile, include_visitors))
+        self.unsorted_of(tenant).filter(move |profile| self.is_listed(profile, visitors))
     }
 
     /// The source of a merge is listed until the merge is complete, because the merge can still be aborted.
-    fn is_listed(&self, profile: &Profile, include_visitors: bool) -> bool {
-        (profile.visitor.is_none() || include_visitors && profile.has_data())
+    fn is_listed(&self, profile: &Profile, visitors: Visitors) -> bool {
+        visitors.admits(profile)
             && !profile.is_suppression()
             && !matches!(profile.check_active(self.log_time), Err(Refusal::Moved { .. }))
     }

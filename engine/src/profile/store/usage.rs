@@ -6,12 +6,9 @@ use bincode::{Decode, Encode};
 
 use crate::limits::OPT_OUTS_PER_ENTRY;
 use crate::model::settings::quotas::ShardTable;
-use crate::profile::state::{InteractionHistory, Profile};
+use crate::profile::state::Profile;
 use crate::profile::store::key_table::{KEY_BYTES, KeyKind};
 use crate::profile::store::symbols::Symbols;
-
-/// About the bytes that a dropped visitor takes besides its id and its orders.
-const DROPPED_PROFILE_BYTES: usize = size_of::<Profile>() + size_of::<InteractionHistory>();
 
 /// The number of entries or bytes that a tenant uses in each [`ShardTable`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -32,14 +29,14 @@ impl IndexMut<ShardTable> for Usage {
 }
 
 impl Usage {
-    /// Returns about how much memory the profiles and keys take, in bytes. Includes the keys that visitors have reserved.
+    /// Returns about how much memory the profiles and keys take, in bytes.
     pub fn bytes(&self) -> u64 {
         let keys: u64 = KeyKind::ALL.into_iter().map(|kind| self[kind.table()]).sum();
         let profiles = [
             ShardTable::ProfileBytes,
             ShardTable::DecisionKeyBytes,
             ShardTable::VisitorBytes,
-            ShardTable::VisitorOrderBytes,
+            ShardTable::VisitorHistoryBytes,
         ];
         keys * KEY_BYTES + profiles.into_iter().map(|table| self[table]).sum::<u64>()
     }
@@ -59,32 +56,34 @@ impl Usage {
 
 /// Returns the amounts that a profile counts toward its tenant's storage quotas, such as the number of profiles and
 /// their bytes. A visitor's profile counts toward the quotas for visitors.
-fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 5] {
+fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 4] {
     use ShardTable::{
-        DecisionKeyBytes, ProfileBytes, Profiles, VisitorBytes, VisitorOptOuts, VisitorOrderBytes, VisitorOutcomes,
-        Visitors,
+        DecisionKeyBytes, ProfileBytes, Profiles, VisitorBytes, VisitorHistoryBytes, VisitorOptOuts, Visitors,
     };
     const NOTHING: (ShardTable, u64) = (Profiles, 0);
     if profile.is_suppression() {
-        return [(ProfileBytes, profile.weight() as u64), NOTHING, NOTHING, NOTHING, NOTHING];
+        return [(ProfileBytes, profile.weight() as u64), NOTHING, NOTHING, NOTHING];
     }
 
     let count = u64::from(profile.has_data());
     let bytes = count * profile.resident_bytes(customer) as u64;
-    let keyed = profile.keyed_bytes();
     if profile.visitor.is_none() {
-        return [(Profiles, count), (ProfileBytes, bytes - keyed), (DecisionKeyBytes, keyed), NOTHING, NOTHING];
+        let keyed = profile.keyed_bytes();
+        return [(Profiles, count), (ProfileBytes, bytes - keyed), (DecisionKeyBytes, keyed), NOTHING];
     }
 
-    let opt_outs = (VisitorOptOuts, profile.own_opt_outs().len().div_ceil(OPT_OUTS_PER_ENTRY) as u64);
-    let visitors = (Visitors, if profile.is_dropped() { 0 } else { count });
-
     // What stays after a drop counts from the start, so that an eviction needs no room.
-    let outcomes = (VisitorOutcomes, profile.offer_facts().reserved_keys());
-    let orders = profile.interactions.as_ref().map(|history| &history.orders).filter(|orders| !orders.is_empty());
-    let staying = orders.map_or(0, |orders| (DROPPED_PROFILE_BYTES + customer.len() + orders.weight()) as u64);
-
-    // Without orders, only a sign-in or an erasure makes a profile outlast its visitor.
-    let rest = if profile.is_dropped() && staying == 0 { ProfileBytes } else { VisitorBytes };
-    [visitors, (rest, bytes.saturating_sub(staying)), (VisitorOrderBytes, staying), outcomes, opt_outs]
+    let droppable = match (profile.is_dropped(), profile.has_counts()) {
+        (true, _) => 0,
+        (false, true) => (profile.droppable_weight() + profile.visit_bytes(customer)) as u64,
+        (false, false) => bytes,
+    };
+    let visitors = u64::from(profile.idle_since().is_some());
+    let opt_outs = profile.own_opt_outs().len().div_ceil(OPT_OUTS_PER_ENTRY) as u64;
+    [
+        (Visitors, visitors),
+        (VisitorBytes, droppable),
+        (VisitorHistoryBytes, bytes - droppable),
+        (VisitorOptOuts, opt_outs),
+    ]
 }

@@ -31,12 +31,7 @@ impl ShardState {
     /// Stores an entry in one of a tenant's key tables.
     pub fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry) {
         let number = self.number_of(tenant);
-        let table = Arc::make_mut(&mut self.tenants[number as usize].keys[kind as usize]);
-        // Each drop of a visitor renews its contacts. Other keys are rarely written twice.
-        if kind == KeyKind::VisitorOutcome {
-            table.remove_before(entry.digest, entry.until);
-        }
-        table.insert(entry);
+        Arc::make_mut(&mut self.tenants[number as usize].keys[kind as usize]).insert(entry);
         self.keys_due = Some(self.keys_due.map_or(entry.until, |due| due.min(entry.until)));
     }
 

@@ -183,9 +183,14 @@ impl Opened {
         origins.into()
     }
 
+    /// Returns the time at which the window closes.
+    pub(crate) fn end(&self) -> Timestamp {
+        self.at.plus_ms(i64::from(self.days) * DAY_MS)
+    }
+
     /// Returns true if the window is still open at `now`.
     fn is_open(&self, now: Timestamp) -> bool {
-        now.since_ms(self.at) < i64::from(self.days) * DAY_MS
+        now < self.end()
     }
 
     /// Returns true if the window had opened by `at`, and was still open.

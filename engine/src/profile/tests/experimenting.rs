@@ -117,7 +117,6 @@ fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16,
         withheld: key.is_multiple_of(3),
         is_bare_opt_out: false,
         holdouts: None,
-        kept: None,
         order: None,
         metrics: Default::default(),
     }

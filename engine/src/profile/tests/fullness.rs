@@ -151,7 +151,6 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         withheld: false,
         is_bare_opt_out: false,
         holdouts: None,
-        kept: None,
         order: None,
         metrics: Default::default(),
     }

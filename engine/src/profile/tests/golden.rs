@@ -219,7 +219,6 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         withheld: false,
         is_bare_opt_out: false,
         holdouts: None,
-        kept: None,
         order: None,
         metrics: Default::default(),
     };
@@ -561,10 +560,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         }
         let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
         let id = ProfileId { tenant: TenantId::new("acme"), customer: ann.clone() };
-        assert_eq!(
-            encode(state.profile(&id).unwrap().merges().unwrap()),
-            [b"\x01", bytes, b"\0\0\0\0\0\0\0\0"].concat()
-        );
+        assert_eq!(encode(state.profile(&id).unwrap().merges().unwrap()), [b"\x01", bytes, b"\0\0\0\0\0\0\0"].concat());
         let restored = ShardState::decode_chunks(&pieces).unwrap();
         assert_eq!((restored.hash(), restored.is_merging()), (state.hash(), state.is_merging()));
         assert_eq!(restored.profile(&id), state.profile(&id));

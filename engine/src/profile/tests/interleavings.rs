@@ -206,7 +206,6 @@ impl Fixture {
             withheld: false,
             is_bare_opt_out: false,
             holdouts: None,
-            kept: None,
             order: None,
             metrics: Default::default(),
         };

@@ -105,7 +105,6 @@ pub(crate) fn impression_of(ProfileId { tenant, customer }: ProfileId, key: u64)
         withheld: false,
         is_bare_opt_out: false,
         holdouts: None,
-        kept: None,
         order: None,
         metrics: Default::default(),
     }))

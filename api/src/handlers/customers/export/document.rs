@@ -15,6 +15,9 @@ pub(in crate::handlers::customers) struct Export<'a> {
     /// Time of the last recorded visit of a site's anonymous visitor. Absent for a known customer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) last_visit_at: Option<String>,
+    /// True if the visitor has expired or was evicted, and has only its history and opt-outs left. Absent for a known customer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) dropped: Option<bool>,
     pub(super) attributes: Values<'a>,
     pub(super) segments: &'a [Arc<str>],
     pub(super) rows: Rows<'a>,
@@ -32,8 +35,6 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) mandatory: Option<Mandatory<'a>>,
     pub(super) withheld: Vec<At<'a>>,
     pub(super) decisions: Vec<Decision<'a>>,
-    /// The offers that the person had met as a visitor whose profile has expired or was evicted, each with the first such time.
-    pub(super) earlier_contacts: Vec<At<'a>>,
     pub(super) idempotency_keys: Vec<Key<'a>>,
     /// Current values of the behavioral metrics.
     pub(super) metrics: Metrics<'a>,

@@ -195,7 +195,7 @@ pub(super) async fn evict(shop: &Shop) {
         shop.put(&format!("profiles/visitor:web:{other}"), json!({"attributes": {"a": 1}})).await;
     }
 
-    // A device with an order keeps a profile.
+    // A device with a history keeps a profile.
     let rest = shop.node.call("GET", &format!("/api/v1/profiles/{DEVICE}"), "").await.json();
     assert_eq!(rest["attributes"]["mark"], Value::Null);
 }
@@ -250,7 +250,6 @@ async fn an_outcome_is_still_a_repeat_after_an_eviction() {
     let conversion = |key| with(outcome_of(&decision, "conversion", key), json!({"conversionValue": 50}));
     shop.post("respond", conversion("1")).await;
 
-    // The click brings the proposition back, and the second eviction must not forget the conversion.
     evict(&shop).await;
     assert_eq!(shop.post("respond", outcome_of(&decision, "click", "2")).await["repeat"], false);
     assert_eq!(shop.post("respond", conversion("3")).await["repeat"], true);
@@ -264,7 +263,7 @@ async fn an_outcome_is_still_a_repeat_after_an_eviction() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_proposition_returns_with_all_its_outcomes_and_takes_them_to_a_sign_in() {
+async fn an_evicted_visitor_takes_all_its_outcomes_to_a_sign_in() {
     let shop = Shop::open().await;
     let decision = shop.recommend(DEVICE).await;
     let conversion = |key, fields| with(outcome_of(&decision, "conversion", key), fields);
@@ -307,7 +306,7 @@ async fn a_full_table_refuses_a_visitors_new_outcomes_and_forgets_none() {
         let shop = Shop::open().await;
         let decision = shop.recommend(DEVICE).await;
         shop.post("respond", outcome_of(&decision, "click", "1")).await;
-        set_quota(&shop, "visitorOutcomes", 0).await;
+        set_quota(&shop, "visitorHistoryBytes", 0).await;
 
         if is_evicted {
             evict(&shop).await
@@ -320,8 +319,8 @@ async fn a_full_table_refuses_a_visitors_new_outcomes_and_forgets_none() {
             link(&shop, DEVICE, "ann").await;
         } else {
             let refusal = shop.node.call("POST", "/api/v1/respond", &again.to_string()).await;
-            assert!(refusal.status == 409 && refusal.json().to_string().contains("visitorOutcomes"), "{refusal:?}");
-            set_quota(&shop, "visitorOutcomes", 1_000).await;
+            assert!(refusal.status == 409 && refusal.json().to_string().contains("visitorHistoryBytes"), "{refusal:?}");
+            set_quota(&shop, "visitorHistoryBytes", 100_000).await;
         }
 
         assert_eq!(shop.post("respond", again).await["repeat"], true);
@@ -330,12 +329,12 @@ async fn a_full_table_refuses_a_visitors_new_outcomes_and_forgets_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_table_of_visitors_outcomes_accepts_a_refund() {
+async fn a_full_table_of_visitors_histories_accepts_a_refund() {
     let shop = Shop::open().await;
     let decision = shop.recommend(DEVICE).await;
     let order = |key| with(outcome_of(&decision, "conversion", key), json!({"orderId": "1", "conversionValue": 50}));
     shop.post("respond", order("first")).await;
-    set_quota(&shop, "visitorOutcomes", 0).await;
+    set_quota(&shop, "visitorHistoryBytes", 0).await;
     wait_days(&shop, 31).await;
 
     shop.post("respond", with(order("refund"), json!({"refundId": "r", "conversionValue": -20}))).await;

@@ -32,11 +32,7 @@ impl Reported {
         shop.node.clock.advance(Duration::from_millis(1));
         match choices.below(12) {
             0 | 1 => self.decisions.push(shop.recommend(DEVICE).await),
-            2 | 3 if self.person.is_none() => {
-                // A device whose link has just ended is not evicted.
-                shop.node.clock.advance(Duration::from_secs(61));
-                evict(shop).await;
-            }
+            2 | 3 if self.person.is_none() => evict(shop).await,
             4 => {
                 let days = (*choices.pick(&[2, 31, 31])).min(DAYS - self.days);
                 self.days += days;

@@ -1,6 +1,6 @@
 //! The routes of Segment's and RudderStack's SDKs (docs/adr/0070). `ops/test-long tracking` runs the real SDKs against them.
 
-mod expiry;
+mod drops;
 mod ignored;
 mod journeys;
 mod purchases;

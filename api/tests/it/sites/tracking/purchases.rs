@@ -165,22 +165,25 @@ async fn a_pages_order_counts_once_whether_or_not_its_visitor_has_expired() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pages_that_fill_their_share_of_visitors_orders_leave_room_for_servers_and_customers() {
+async fn pages_that_fill_their_share_of_visitors_histories_leave_room_for_servers_and_customers() {
     let shop = Shop::experimenting().await;
-    shop.set_quotas(json!({"visitorOrderBytes": 40_000, "visitors": 8, "profileBytes": 20_000})).await;
+    shop.set_quotas(json!({"visitorHistoryBytes": 20_000, "visitors": 8, "profileBytes": 20_000})).await;
 
     let mut refusals = Vec::new();
     for visitor in (0..80).map(|number| format!("v{number}")) {
         tokio::time::sleep(Duration::from_secs(10)).await;
         refusals.extend(shop.as_page(&[visitors_order(&visitor)]).await);
     }
-    assert!(refusals.len() > 20 && refusals.iter().all(|reason| reason.contains("visitorOrderBytes")), "{refusals:?}");
+    assert!(
+        refusals.len() > 20 && refusals.iter().all(|reason| reason.contains("visitorHistoryBytes")),
+        "{refusals:?}"
+    );
 
     for customer in ["visitor:web:v79", "cy"] {
         let body = json!({"customerId": customer, "type": "Order Completed", "orderId": "2", "idempotencyKey": "2"});
         shop.node.ok("POST", "/api/v1/events", &body.to_string()).await;
     }
-    shop.show_bike(json!({"visitor": "eve"})).await;
+    shop.show_bike(json!({"customer": shop.token("web", json!({})).await})).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -30,6 +30,7 @@ use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::apply::merging::Unmergeable;
 use proffer_engine::profile::apply::opt_outs::StoredOptOut;
+use proffer_engine::profile::apply::visitors::Visitors;
 use proffer_engine::profile::command::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::trust::Trust;
@@ -178,8 +179,7 @@ pub(crate) fn messages() -> Vec<Message> {
         order: None,
         at: None,
     };
-    let record =
-        |event| shard(ShardRequest::Record(Arc::new(RecordRequest { event, call, erasure_digest: 7, kept: None })));
+    let record = |event| shard(ShardRequest::Record(Arc::new(RecordRequest { event, call, erasure_digest: 7 })));
     let write = |class| shard(ShardRequest::Write { class, ops: vec![ShardOp::Fence(Revision(9))] });
     let lookup = |lookup| shard(ShardRequest::Lookup(tenant(), lookup));
     let scan = |scan| shard(ShardRequest::Scan(scan, Portion { slots: Slots::all(), with_departed: true }));
@@ -212,8 +212,6 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::Parents { customer: customer("c"), of: customer("d") }),
         lookup(Lookup::MovedOrders { customer: customer("c"), into: customer("d") }),
         lookup(Lookup::Customer(9)),
-        lookup(Lookup::Kept { customer: customer("c"), proposition: (DecisionId(9), 1), at: Timestamp(5) }),
-        lookup(Lookup::Channels { customer: customer("c"), offer: OfferKey(3) }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
         lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token(SiteRowKey(2)) }),
@@ -230,7 +228,7 @@ pub(crate) fn messages() -> Vec<Message> {
         }),
         lookup(Lookup::Evidence(Some(OfferKey(6)))),
         scan(Scan::History { tenant: tenant(), scopes: vec![HistoryScope::OptOut(OptOut::Offer(OfferKey(6)), true)] }),
-        scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), include_visitors: true }),
+        scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), visitors: Visitors::Current }),
         scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest, drops: Box::default() }),
         scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
         scan(Scan::Values { tenant: tenant(), attribute: Some("tier".to_owned()) }),
@@ -378,8 +376,6 @@ fn name_of(answer: &Result<PeerAnswer, Error>) -> &'static str {
                 ShardAnswer::Short(_) => "short",
                 ShardAnswer::CodeOwners(_) => "code owners",
                 ShardAnswer::MovedOrders(_) => "moved orders",
-                ShardAnswer::Kept(_) => "kept outcomes",
-                ShardAnswer::Channels(_) => "channels",
             },
         },
         Err(error) => match error {
@@ -406,7 +402,6 @@ fn name_of(answer: &Result<PeerAnswer, Error>) -> &'static str {
             Error::ProfileFull => "profile full",
             Error::Forwarded { .. } => "forwarded",
             Error::LinkEnded => "link ended",
-            Error::NeedsKeptOutcomes => "needs kept outcomes",
         },
     }
 }
@@ -501,8 +496,6 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
             Some(Slot(7)),
         )),
         of_shard(ShardAnswer::MovedOrders(Vec::new())),
-        of_shard(ShardAnswer::Kept(Ok(Some(Default::default())))),
-        of_shard(ShardAnswer::Channels(vec![ChannelKey(2)])),
         of_shard(ShardAnswer::Transfer(Box::default())),
         of_shard(ShardAnswer::Arriving(Some(Arriving::Received))),
         Err(Error::Partial {
@@ -533,7 +526,6 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         Err(Error::ProfileFull),
         Err(Error::Forwarded { slot: Slot(6) }),
         Err(Error::LinkEnded),
-        Err(Error::NeedsKeptOutcomes),
         Ok(PeerAnswer::Decided(Box::new(decided()))),
         Ok(PeerAnswer::Called(
             ShardAnswer::Profile(Some(Box::new(ProfileView {

@@ -23,8 +23,6 @@ pub(super) fn name(message: &Message) -> &'static str {
             ShardRequest::Lookup(_, Lookup::Arrival { .. }) => "arrival",
             ShardRequest::Lookup(_, Lookup::Parents { .. }) => "parents",
             ShardRequest::Lookup(_, Lookup::MovedOrders { .. }) => "moved orders",
-            ShardRequest::Lookup(_, Lookup::Kept { .. }) => "kept outcomes",
-            ShardRequest::Lookup(_, Lookup::Channels { .. }) => "channels",
             ShardRequest::Lookup(_, Lookup::Customer(_)) => "customer",
             ShardRequest::Lookup(_, Lookup::KnownNames(_)) => "known names",
             ShardRequest::Lookup(_, Lookup::Usage) => "usage",

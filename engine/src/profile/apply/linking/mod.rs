@@ -87,11 +87,9 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Attributes the outcomes of each offer again, after a merge. O(offers · facts).
     pub(super) fn relink_all(&mut self, id: &ProfileId, profile: &mut Profile) {
-        // Outcomes that name their proposition can meet only the other profile's orders and contacts.
-        let facts = profile.offer_facts();
-        let movable = facts.outcomes().iter().filter(|of| !of.is_named || of.order.is_some());
-        let mut offers: BTreeSet<OfferKey> = movable.map(|outcome| outcome.shown.offer).collect();
-        offers.extend(facts.contacts().iter().filter(|known| !known.was_proposed).map(|known| known.offer));
+        // Outcomes that name their proposition can meet only the other profile's orders.
+        let movable = profile.offer_facts().outcomes().iter().filter(|of| !of.is_named || of.order.is_some());
+        let offers: BTreeSet<OfferKey> = movable.map(|outcome| outcome.shown.offer).collect();
 
         for offer in offers {
             let before = labels(profile.offer_facts().outcomes_of(offer));

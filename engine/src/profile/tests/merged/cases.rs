@@ -3,6 +3,7 @@
 use super::*;
 use crate::codec::{decode, encode};
 use crate::limits::ATTRIBUTE_BYTES;
+use crate::profile::apply::visitors::Visitors;
 use crate::profile::apply::{are_segments_storable, are_values_storable};
 use crate::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
 use crate::profile::command::table::TableBuilder;
@@ -54,7 +55,7 @@ fn the_known_profiles_attributes_win_the_others_fill_gaps_and_segments_unite() {
 #[test]
 fn a_source_is_listed_until_its_merge_is_complete() {
     let mut state = ShardState::new();
-    let listed = |state: &ShardState| state.customers_of(&id("").tenant, None, false, usize::MAX).0;
+    let listed = |state: &ShardState| state.customers_of(&id("").tenant, None, Visitors::None, usize::MAX).0;
     for customer in ["sealed", "merged"] {
         run(&mut state, START, put(customer, &[("age", 1.0)], &[]));
     }

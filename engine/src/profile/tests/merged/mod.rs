@@ -152,7 +152,6 @@ fn responding(
         withheld: false,
         is_bare_opt_out: false,
         holdouts: None,
-        kept: None,
         order: None,
         metrics: Default::default(),
     }
