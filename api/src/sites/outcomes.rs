@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::admission::sites::{Pending, Rate};
 use crate::context::app::App;
 use crate::limits::{OUTCOME_PATIENCE, OUTCOME_RETRY_PAUSE, PROPOSITIONS_MAX};
-use crate::problem::for_operator;
+use crate::problem::{Problem, for_operator};
 use crate::sites::ignored::Ignored;
 use crate::sites::visit::{Limited, Visit};
 use crate::tokens::recommendation::TokenProposition;
@@ -57,8 +57,16 @@ struct Report {
 struct Delivery {
     /// False if a further retry may help.
     is_settled: bool,
-    /// The reports that a full profile or quota has refused, or whose decisions their profiles no longer have.
-    refused: Vec<Report>,
+    /// The reports that no retry can store, each with the reason, such as a full profile or quota.
+    refused: Vec<(Report, Error)>,
+}
+
+/// The reason why an outcome of a page is not stored.
+pub(super) enum NotStored {
+    /// The node goes on retrying, and a retry by the page may help too.
+    Delayed,
+    /// The shard has refused the outcome. Reports show it as ignored.
+    Refused(Problem),
 }
 
 impl Visit {
@@ -74,8 +82,9 @@ impl Visit {
     /// Records the outcomes in order. Returns when they are committed, a shard is unavailable or the call's deadline
     /// passes; retries continue.
     ///
-    /// Returns false if an outcome is not stored yet, and a retry by the page may help.
-    pub(super) async fn record(&self, notices: Vec<Notice>) -> bool {
+    /// # Errors
+    /// At least one outcome is not stored. The others are.
+    pub(super) async fn record(&self, notices: Vec<Notice>) -> Result<(), NotStored> {
         let ctx = &self.ctx;
         let mut reports = Vec::<Report>::new();
         for report in notices.iter().flat_map(|notice| self.reports(notice)) {
@@ -90,7 +99,7 @@ impl Visit {
         }
 
         if reports.is_empty() {
-            return true;
+            return Ok(());
         }
 
         let app = Arc::clone(&ctx.app);
@@ -109,17 +118,21 @@ impl Visit {
         // A redirect or a page's decision must not wait for as long as a cap has no units.
         match timeout_at(ctx.deadline, select(delivery, pin!(delayed.notified()))).await {
             Ok(Either::Left((Ok(delivery), _))) => self.finish(delivery),
-            _ => false,
+            _ => Err(NotStored::Delayed),
         }
     }
 
-    /// Logs the outcomes that were refused, because a pixel cannot show an error. Returns true if no retry would help.
-    fn finish(&self, delivery: Delivery) -> bool {
-        for report in delivery.refused {
+    /// Logs the outcomes that were refused, because nobody sees the answer to a beacon or a pixel.
+    fn finish(&self, delivery: Delivery) -> Result<(), NotStored> {
+        for (report, _) in &delivery.refused {
             let ignored = Ignored { uncounted: Some(Uncounted::Ignored), limit: None, ..report.described };
             self.log_ignored(ignored, (&report.request.customer.0, report.key.key));
         }
-        delivery.is_settled
+
+        if !delivery.is_settled {
+            return Err(NotStored::Delayed);
+        }
+        delivery.refused.into_iter().next().map_or(Ok(()), |(_, error)| Err(NotStored::Refused(error.into())))
     }
 
     /// Returns one report for each offer in a notice, or none if the outcome must be ignored.
@@ -246,9 +259,9 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant, delayed: &Noti
             Ok(()) => app.site_meters.recorded.add(1),
             // The customer was erased since the decision, or the outcome type was deleted.
             Err(Error::NotFound(_)) => app.site_meters.ignored.add(1),
-            Err(Error::LinkEnded) => {
+            Err(error @ Error::LinkEnded) => {
                 app.site_meters.ignored.add(1);
-                refused.push(report);
+                refused.push((report, error));
             }
             Err(error) => {
                 is_settled &= !error.retryable();
@@ -258,8 +271,8 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant, delayed: &Noti
                     let error = for_operator(&error);
                     tracing::warn!(%tenant, %error, "outcomes from a site could not be stored and are lost");
                 }
-                if !error.retryable() && matches!(error, Error::ProfileFull | Error::QuotaExceeded(_)) {
-                    refused.push(report);
+                if !error.retryable() {
+                    refused.push((report, error));
                 }
             }
         }

@@ -18,7 +18,7 @@ use crate::problem::Problem;
 use crate::response::{json, no_content};
 use crate::sites::json::{context, members};
 use crate::sites::offers::Question;
-use crate::sites::outcomes::Notice;
+use crate::sites::outcomes::{NotStored, Notice};
 use crate::sites::visit::Visit;
 use crate::wire::answer::Content;
 use crate::wire::field::{Limit, Name, is_placeholder};
@@ -195,8 +195,9 @@ async fn events(visit: &Visit, body: Events) -> HandlerResult {
         Some(Notice { token: visit.open(&event.token)?, outcome, value: None })
     };
     match visit.record(body.events.iter().filter_map(notice).collect()).await {
-        true => Ok(no_content()),
-        false => Err(Problem::Unavailable {
+        Ok(()) => Ok(no_content()),
+        Err(NotStored::Refused(problem)) => Err(problem),
+        Err(NotStored::Delayed) => Err(Problem::Unavailable {
             message: "the outcomes are not stored yet; send them again (duplicates count only once)".to_owned(),
             retry_after_ms: 1_000,
             outcome: proffer_cluster::Outcome::Unknown,

@@ -18,6 +18,7 @@ use crate::problem::Problem;
 use crate::response::{json, no_content};
 use crate::sites::json::{Lenient, context};
 use crate::sites::offers::{Offers, Question};
+use crate::sites::outcomes::NotStored;
 use crate::sites::visit::Visit;
 use crate::wire::field::is_placeholder;
 
@@ -86,27 +87,38 @@ struct Warning {
     title: String,
 }
 
+/// The results of a call's events.
+#[derive(Default)]
+struct Handled<'a> {
+    /// The decisions, each with the index of its event.
+    decisions: Vec<(usize, Scopes<'a>, Offers)>,
+    /// The reason why an outcome was refused, if one was.
+    refusal: Option<Problem>,
+}
+
 pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> HandlerResult {
     let request_id = visit.ctx.query.get("requestId").filter(|id| !is_placeholder(id));
     let browser = Browser::of(visit, body, request_id);
     let mut cookies = Vec::from_iter(browser.identity_cookie(action == Action::SetConsent));
 
-    let mut decisions = Vec::new();
+    let mut handled = Handled::default();
     match action {
         Action::Interact | Action::Collect => {
-            decisions = handle_events(visit, &browser, action, body, request_id).await?
+            handled = handle_events(visit, &browser, action, body, request_id).await?
         }
         Action::Acquire => {}
         Action::SetConsent => cookies.push(Box::pin(consent::set(visit, &browser, body)).await?),
     }
     if action == Action::Collect {
-        return Ok(no_content());
+        return handled.refusal.map_or(Ok(no_content()), Err);
     }
 
     let identity = Identity { id: &browser.ecid, namespace: Namespace { code: identity::ECID } };
     let mut answer =
         EdgeResponse { request_id, handle: vec![Handle::Identity { payload: [identity] }], warnings: Vec::new() };
-    for (event_index, scopes, offers) in &decisions {
+    let refusal = handled.refusal.map(|problem| format!("an outcome was not stored: {}", problem.detail()));
+    answer.warnings.extend(refusal.map(|title| Warning { title }));
+    for (event_index, scopes, offers) in &handled.decisions {
         answer
             .handle
             .push(Handle::Decisions { payload: scopes.propositions(visit, offers), event_index: *event_index });
@@ -129,7 +141,7 @@ async fn handle_events<'a>(
     action: Action,
     body: &'a Value,
     request_id: Option<&str>,
-) -> Result<Vec<(usize, Scopes<'a>, Offers)>, Problem> {
+) -> Result<Handled<'a>, Problem> {
     // The server API has one `event` where the browser has `events`.
     let events = match (body.at("events").as_list(), body.at("event")) {
         (Some(events), _) => events,
@@ -144,11 +156,13 @@ async fn handle_events<'a>(
         identity::check_count(event.at("xdm").at("identityMap"), format_args!("/events/{index}/xdm/identityMap"))?;
     }
 
-    let mut decisions = Vec::new();
+    let mut handled = Handled::default();
     for (index, event) in events.iter().enumerate() {
         let notices = notifications::read(visit, event.at("xdm"));
-        if !notices.is_empty() {
-            Box::pin(visit.record(notices)).await;
+        if !notices.is_empty()
+            && let Err(NotStored::Refused(problem)) = Box::pin(visit.record(notices)).await
+        {
+            handled.refusal = Some(problem);
         }
 
         let identity_map = event.at("xdm").at("identityMap");
@@ -173,11 +187,11 @@ async fn handle_events<'a>(
             shown: browser.people(identity_map),
             context: context(&visit.ctx.view, ["xdm", "data"].map(|name| (name, event.at(name)))),
             request_id,
-            place: decisions.len(),
+            place: handled.decisions.len(),
             ..Question::new(&person, slots)
         };
         let offers = visit.decide(question).await;
-        decisions.push((index, scopes, offers));
+        handled.decisions.push((index, scopes, offers));
     }
-    Ok(decisions)
+    Ok(handled)
 }

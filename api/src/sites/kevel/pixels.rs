@@ -10,7 +10,7 @@ use crate::context::request::HandlerResult;
 use crate::limits::CONVERSION_VALUE_MAX;
 use crate::response::no_content;
 use crate::sites::bots::is_speculative_navigation;
-use crate::sites::outcomes::{Notice, SentValue};
+use crate::sites::outcomes::{NotStored, Notice, SentValue};
 use crate::sites::visit::Visit;
 
 /// A transparent GIF of one pixel.
@@ -47,14 +47,17 @@ pub(super) async fn fire(visit: &Visit, pixel: Pixel) -> HandlerResult {
         Pixel::Click => Some((CLICK, None)),
         Pixel::Event => event(visit),
     };
-    visit
-        .record(
-            token.zip(happened).map(|(token, (outcome, value))| Notice { token, outcome, value }).into_iter().collect(),
-        )
-        .await;
+    let notice = token.zip(happened).map(|(token, (outcome, value))| Notice { token, outcome, value });
+    let recorded = visit.record(Vec::from_iter(notice)).await;
+
+    // A person who has clicked must reach the target in any case.
+    let is_followed = pixel == Pixel::Click && query.get("noredirect").is_none();
+    if let (Err(NotStored::Refused(problem)), false) = (recorded, is_followed) {
+        return Err(problem);
+    }
 
     Ok(match target {
-        _ if pixel != Pixel::Click || query.get("noredirect").is_some() => image(),
+        _ if !is_followed => image(),
         Some(target) => (StatusCode::FOUND, [(header::LOCATION, target)]).into_response(),
         // A browser stays on its page.
         None => no_content(),

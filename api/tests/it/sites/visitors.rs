@@ -343,6 +343,33 @@ async fn without_room_for_their_histories_visitors_get_no_offer_and_the_offers_t
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_outcome_of_a_page_gets_an_error_in_every_protocol_and_a_click_still_redirects() {
+    let shop = open(json!([{"scope": "profile", "limit": 100}]), json!({})).await;
+    let offer = shop.hero(json!({"visitor": "v"})).await;
+    let ad = shop.ads("v", json!({})).await[1].take();
+    let asking = json!({"events": [{"query": {"personalization": {"decisionScopes": ["hero"]}}}]});
+    let proposition = shop.post(INTERACT, asking).await.json()["handle"][1]["payload"][0].take();
+    shop.set_quotas(json!({"visitorHistoryBytes": 0})).await;
+
+    let events = json!({"events": [{"token": offer["token"], "outcome": "impression"}]});
+    let decisioning = json!({"propositions": [proposition], "propositionEventType": {"display": 1}});
+    let display = json!({"events": [{"xdm": {"_experience": {"decisioning": decisioning}}}]});
+    for (reply, status) in [
+        (shop.post("/web/v1/web/events", events.clone()).await, 409),
+        (shop.get(ad["impressionUrl"].as_str().unwrap()).await, 409),
+        (shop.post("/ee/v1/collect?configId=stream", display.clone()).await, 409),
+        (shop.post(INTERACT, display).await, 200),
+    ] {
+        assert!(reply.status == status && reply.json().to_string().contains("visitorHistoryBytes"), "{reply:?}");
+    }
+    assert_eq!(shop.get(ad["clickUrl"].as_str().unwrap()).await.status, 302);
+
+    shop.set_quotas(json!({"visitorHistoryBytes": 100_000})).await;
+    assert_eq!(shop.post("/web/v1/web/events", events).await.status, 204);
+    assert_eq!(shop.history("visitor:web:v").await.0, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_history_takes_the_same_room_after_a_drop_and_a_full_table_accepts_opt_outs_refunds_and_sign_ins() {
     let shop = open(json!([]), json!({})).await;
     let order =
