@@ -205,7 +205,7 @@ groups:
           runbook: docs/operations/runbooks.md#proffervisitoroptoutsfull
 
       - alert: ProfferMemoryFilling
-        expr: proffer_memory_bytes / proffer_memory_limit_bytes > 0.8
+        expr: proffer_memory_bytes / proffer_memory_limit_bytes > 0.7
         for: 5m
         labels: {severity: warning}
         annotations:

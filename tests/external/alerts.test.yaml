@@ -398,10 +398,10 @@ tests:
               summary: "t stores no new opt-outs of visitors"
               runbook: docs/operations/runbooks.md#proffervisitoroptoutsfull
 
-  - name: memory passes 80 %
+  - name: memory passes 70 %
     interval: 1m
     input_series:
-      - {series: 'proffer_memory_bytes{instance="a"}', values: 70x9 90x9}
+      - {series: 'proffer_memory_bytes{instance="a"}', values: 60x9 90x9}
       - {series: 'proffer_memory_limit_bytes{instance="a"}', values: 100x19}
     alert_rule_test:
       - {alertname: ProfferMemoryFilling, eval_time: 9m}

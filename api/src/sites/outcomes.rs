@@ -57,6 +57,10 @@ struct Report {
 struct Delivery {
     /// False if a further retry may help.
     is_settled: bool,
+    /// The number of reports that were sent.
+    sent: usize,
+    /// The number of reports that were stored.
+    stored: usize,
     /// The reports that no retry can store, each with the reason, such as a full profile or quota.
     refused: Vec<(Report, Error)>,
 }
@@ -132,7 +136,19 @@ impl Visit {
         if !delivery.is_settled {
             return Err(NotStored::Delayed);
         }
-        delivery.refused.into_iter().next().map_or(Ok(()), |(_, error)| Err(NotStored::Refused(error.into())))
+        let Some((_, error)) = delivery.refused.into_iter().next() else { return Ok(()) };
+
+        let cause = Problem::from(error);
+        Err(NotStored::Refused(match delivery.stored {
+            0 => cause,
+            applied => Problem::Partial {
+                cause: Box::new(cause),
+                applied,
+                asked: delivery.sent,
+                lines: Vec::new(),
+                stored: Vec::new(),
+            },
+        }))
     }
 
     /// Returns one report for each offer in a notice, or none if the outcome must be ignored.
@@ -239,6 +255,8 @@ impl Visit {
 
 /// Sends each report to its shard, and retries until `until`. Signals `delayed` if a shard is unavailable for one.
 async fn deliver(app: &App, reports: Vec<Report>, until: Instant, delayed: &Notify) -> Delivery {
+    let sent = reports.len();
+    let mut stored = 0;
     let mut is_settled = true;
     let mut refused = Vec::new();
     let mut queue: VecDeque<_> = reports.into_iter().map(|report| (report, None)).collect();
@@ -256,7 +274,10 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant, delayed: &Noti
         match result {
             // The other reports go first, because they may be for offers that have units.
             Err(error) if error.retryable() && retry_at < until => queue.push_back((report, Some(retry_at))),
-            Ok(()) => app.site_meters.recorded.add(1),
+            Ok(()) => {
+                stored += 1;
+                app.site_meters.recorded.add(1);
+            }
             // The customer was erased since the decision, or the outcome type was deleted.
             Err(Error::NotFound(_)) => app.site_meters.ignored.add(1),
             Err(error @ Error::LinkEnded) => {
@@ -277,7 +298,7 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant, delayed: &Noti
             }
         }
     }
-    Delivery { is_settled, refused }
+    Delivery { is_settled, sent, stored, refused }
 }
 
 async fn send(

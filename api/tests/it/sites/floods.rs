@@ -271,8 +271,44 @@ async fn the_pixels_of_a_servers_decisions_for_visitors_count_as_long_as_those_d
             shown += 1;
         }
     }
-    assert!((20..40).contains(&shown), "{shown}");
+    assert!((10..40).contains(&shown), "{shown}");
     assert_eq!(shop.history("visitor:23:pfv_1").await.0, shown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_that_collects_decisions_can_report_all_their_impressions_and_leaves_room_for_servers() {
+    let shop = open().await;
+    shop.set_quotas(json!({"visitorHistoryBytes": 30_000})).await;
+
+    let mut tokens = Vec::new();
+    for number in 0..300 {
+        let offer = shop.hero(json!({"visitor": (number % 12).to_string()})).await;
+        tokens.extend((name(&offer) == "Bike").then(|| offer["token"].clone()));
+    }
+    assert!((40..200).contains(&tokens.len()), "{}", tokens.len());
+
+    for token in &tokens {
+        shop.report(token, "impression").await;
+    }
+    for token in &tokens {
+        let events = ["click", "dismiss"].map(|outcome| json!({"token": token, "outcome": outcome}));
+        shop.post("/web/v1/web/events", json!({"events": events})).await;
+    }
+    assert!(used(&shop, "visitorHistoryBytes").await <= 30_000 / 8 * 7);
+    assert_calls_with_a_key_pass(&shop, "collected decisions").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_table_of_histories_lets_a_page_sign_in_only_the_visitors_that_have_one() {
+    let shop = open().await;
+    shop.hero(json!({"visitor": "known"})).await;
+    shop.set_quotas(json!({"visitorHistoryBytes": 0})).await;
+
+    for visitor in ["new", "known"] {
+        let offer = shop.hero(json!({"visitor": visitor, "customer": shop.token("web", json!({})).await})).await;
+        assert_eq!(name(&offer), "Bike");
+    }
+    assert_eq!(shop.node.ok("GET", "/api/v1/profiles/ann", "").await["mergedIds"], json!(["visitor:web:known"]));
 }
 
 #[tokio::test(start_paused = true)]

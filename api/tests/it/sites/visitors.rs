@@ -351,18 +351,23 @@ async fn a_refused_outcome_of_a_page_gets_an_error_in_every_protocol_and_a_click
     let proposition = shop.post(INTERACT, asking).await.json()["handle"][1]["payload"][0].take();
     shop.set_quotas(json!({"visitorHistoryBytes": 0})).await;
 
-    let events = json!({"events": [{"token": offer["token"], "outcome": "impression"}]});
-    let decisioning = json!({"propositions": [proposition], "propositionEventType": {"display": 1}});
-    let display = json!({"events": [{"xdm": {"_experience": {"decisioning": decisioning}}}]});
+    let click = json!({"token": offer["token"], "outcome": "click"});
+    let events = json!({"events": [click]});
+    let decisioning = json!({"propositions": [proposition], "propositionEventType": {"interact": 1}});
+    let interaction = json!({"events": [{"xdm": {"_experience": {"decisioning": decisioning}}}]});
     for (reply, status) in [
         (shop.post("/web/v1/web/events", events.clone()).await, 409),
-        (shop.get(ad["impressionUrl"].as_str().unwrap()).await, 409),
-        (shop.post("/ee/v1/collect?configId=stream", display.clone()).await, 409),
-        (shop.post(INTERACT, display).await, 200),
+        (shop.get(ad["events"][0]["url"].as_str().unwrap()).await, 409),
+        (shop.post("/ee/v1/collect?configId=stream", interaction.clone()).await, 409),
+        (shop.post(INTERACT, interaction).await, 200),
     ] {
         assert!(reply.status == status && reply.json().to_string().contains("visitorHistoryBytes"), "{reply:?}");
     }
     assert_eq!(shop.get(ad["clickUrl"].as_str().unwrap()).await.status, 302);
+
+    let of_customer = shop.hero(json!({"customer": shop.token("web", json!({})).await})).await;
+    let both = json!({"events": [click, {"token": of_customer["token"], "outcome": "click"}]});
+    assert_eq!(shop.post("/web/v1/web/events", both).await.json()["type"], "/problems/partially-applied");
 
     shop.set_quotas(json!({"visitorHistoryBytes": 100_000})).await;
     assert_eq!(shop.post("/web/v1/web/events", events).await.status, 204);
@@ -417,6 +422,24 @@ async fn with_low_memory_only_a_stored_visitor_can_opt_out() {
         shop.node.handle.memory().set(memory, 100);
         assert_eq!(opt_out(&shop, user).await, status, "{user}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_tight_memory_a_tenant_with_many_histories_gets_offers_only_for_customers() {
+    let shop = open(json!([]), json!({})).await;
+    let history = |number: usize| {
+        let id = format!("visitor:web:{}", number % 10);
+        json!({"customerId": id, "id": number.to_string(), "type": "Paid", "orderId": format!("{number:0>200}"),
+            "value": 1, "timestamp": "2026-05-01T00:00:00Z"})
+    };
+    let lines = Vec::from_iter((0..8_000).map(history));
+    shop.node.ok("POST", "/api/v1/import", &json!({"history": lines}).to_string()).await;
+    let offer = shop.hero(json!({"visitor": "0"})).await;
+
+    shop.node.handle.memory().set(75, 100);
+    assert_eq!(shop.ask(&[], json!({"visitor": "0"})).await.headers["proffer-degraded"], "room");
+    assert_eq!(name(&shop.hero(json!({"customer": shop.token("web", json!({})).await})).await), "Bike");
+    shop.report(&offer["token"], "click").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -61,7 +61,7 @@ record! {
         pub history_seconds: u32 => "historySeconds" = (RETENTION_MS / SECOND_MS) as u32,
         /// The maximum bytes of one profile's impressions, outcomes, events, orders and metrics.
         pub fact_bytes: u32 => "factBytes" = FACT_BYTES_MAX,
-        /// Seconds after the last visit at which a visitor expires, unless a cap's window is longer.
+        /// Seconds after the last visit at which a visitor is dropped. Its history stays for at least the outcome window.
         pub visitor_idle_seconds: u32 => "visitorIdleSeconds" = 2_592_000,
         /// The maximum number of customer calls per second on one node, over all keys and tokens. 0 is no limit.
         pub calls_per_second: u32 => "callsPerSecond" = 0,

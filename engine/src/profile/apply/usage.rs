@@ -74,7 +74,8 @@ pub enum Pressure {
     /// Only quotas apply.
     #[default]
     None,
-    /// The table `visitorBytes` may not grow: each new visitor evicts another.
+    /// The table `visitorBytes` may not grow: each new visitor evicts another. Pages get no offers for visitors,
+    /// unless the tenant has hardly any.
     Tight,
     /// Calls without an API key get no offers. They store only opt-outs, visitors, and the outcomes of visitors' decisions.
     Scarce,
@@ -92,7 +93,7 @@ impl ShardOp {
             || matches!(self, ShardOp::PatchProfile { patch, .. } if patch.as_of.is_some())
     }
 
-    /// Returns true if the operation can add to a history. A merge only moves what a profile has.
+    /// Returns true if the operation can add facts or counts to a history.
     fn adds_facts(&self) -> bool {
         use ShardOp::{Codes, Event, Hold, Past, Respond, Take};
         matches!(self, Take(_) | Respond(_) | Event(_) | Past(_) | Hold(_) | Codes(_))
@@ -218,10 +219,11 @@ impl<'a> Allowance<'a> {
         let priority = if has_key && is_refund && is_known() { Priority::OptOut } else { priority };
         let before = reader.usage(tenant);
         // Decisions for visitors stop before outcomes do, so that the offers that were shown still count.
-        // A page's pixel may belong to a decision that a server has made.
         let is_outcome = matches!(op, ShardOp::Respond(_) | ShardOp::Event(_));
+        // A visitor's pixel is anonymous unless a server has made its decision.
+        let is_of_server = has_key || op.names_decision() && !draft.trust.is_anonymous();
         let limit = |table| match table == VisitorHistoryBytes && is_outcome {
-            true => self.limit(table, Priority::OptOut, has_key || op.names_decision()),
+            true => self.limit(table, Priority::OptOut, is_of_server),
             false => self.limit(table, priority, has_key),
         };
         let names = writes.texts.as_deref().map(|(_, fresh)| fresh.names.len() as u64).filter(|count| *count > 0);
@@ -254,8 +256,11 @@ impl<'a> Allowance<'a> {
                 check_half_of_profile(draft, id, profile, priority)?;
             }
         }
-        // An opt-out, a refund or a sign-in must not wait for room in the visitors' histories.
-        if priority == Priority::OptOut || !op.adds_facts() {
+        // An opt-out, a refund or a sign-in must not wait for room, unless a page would only store the link of a new id.
+        let has_stake = |stored: &Profile| stored.has_counts() || !stored.opt_outs().is_empty();
+        let is_new_id = |(id, _): &(ProfileId, Profile)| !reader.profile(id).as_deref().is_some_and(has_stake);
+        let is_bare_link = !has_key && matches!(op, ShardOp::Merge(_)) && writes.profiles.iter().any(is_new_id);
+        if priority == Priority::OptOut || !(op.adds_facts() || is_bare_link) {
             after[VisitorHistoryBytes] = before[VisitorHistoryBytes];
         }
 
@@ -395,6 +400,10 @@ impl<'a> Allowance<'a> {
         match (priority, has_key) {
             (_, false) if table.is_for_sites() => share,
             (Priority::OptOut, false) => share - share.div_ceil(8),
+            // A history cannot be evicted, so visitors must not take the memory that the pages of customers need.
+            (_, false) if table == ShardTable::VisitorHistoryBytes && self.pressure >= Pressure::Tight => {
+                VISITOR_BYTES_FLOOR.min(share - share.div_ceil(4))
+            }
             (_, false) => share - share.div_ceil(4),
             (Priority::OptOut, true) => share.saturating_add(share.div_ceil(2)),
             (Priority::Traffic, true) if table == ShardTable::ProfileBytes => share.saturating_add(share.div_ceil(4)),

@@ -1,7 +1,7 @@
 //! The ledger of a customer (docs/adr/0079).
 //!
 //! A profile stores the reports of its orders ([`facts`]) in a [`fact_set::FactSet`], its other events in an
-//! [`event_log`], and its recent propositions and outcomes in [`offer_facts`]. A [`contact`] stands for those of a dropped visitor.
+//! [`event_log`], and its recent propositions and outcomes in [`offer_facts`].
 //! Two pure functions read them: [`contribution`] says what the facts of an order count,
 //! and `attribution` joins outcomes to propositions. Counters and links are a cache of that, which `apply/booking.rs`
 //! and `apply/linking/` keep up to date.

@@ -502,6 +502,11 @@ impl Merges {
         size_of::<Known>() + away + returning + arrivals.sum::<usize>() + hashes + of_links
     }
 
+    /// Returns about how many bytes of their weight the encoding of the records does not need. Most of its lists are empty.
+    pub(crate) fn saved_by_packing(&self) -> usize {
+        if self.0.is_some() { size_of::<Known>() / 4 * 3 } else { 0 }
+    }
+
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut Known)) {
         change(self.0.get_or_insert_default());
         self.tidy();

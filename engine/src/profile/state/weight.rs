@@ -116,6 +116,7 @@ impl Profile {
             size_of::<InteractionHistory>() - EMPTY_HISTORY_BYTES
                 + records / 3 * 2
                 + history.receipts.saved_by_packing()
+                + history.merges.saved_by_packing()
         });
         size_of::<Profile>() - EMPTY_PROFILE_BYTES + self.exposures.saved_by_packing() + of_history
     }

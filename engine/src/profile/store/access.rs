@@ -113,7 +113,7 @@ pub enum TallyUpdate {
     Observation(Observation),
     /// Counts a customer of an experiment for uplift.
     Contribution(Contribution),
-    /// Adds a dropped visitor to the sums of an experiment.
+    /// Adds a visitor whose history has expired to the sums of an experiment.
     Departure(Participation),
     /// Ages, weights or drops evidence.
     Upkeep(Box<Upkeep>),

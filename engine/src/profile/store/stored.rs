@@ -60,7 +60,7 @@ enum Piece {
         kind: KeyKind,
         parts: Vec<StoredKeys>,
     },
-    /// The experiment results of dropped visitors.
+    /// The experiment results of visitors whose histories have expired.
     Departed {
         tenant: u32,
         sums: Vec<(Cell, PhaseTally)>,

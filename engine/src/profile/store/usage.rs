@@ -10,6 +10,10 @@ use crate::profile::state::Profile;
 use crate::profile::store::key_table::{KEY_BYTES, KeyKind};
 use crate::profile::store::symbols::Symbols;
 
+/// The bytes of `visitorHistoryBytes` that a proposition reserves for its impression. So a visitor's offer can be counted
+/// even if other visitors fill the table before it is shown.
+const UNANSWERED_BYTES: u64 = 128;
+
 /// The number of entries or bytes that a tenant uses in each [`ShardTable`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Usage([u64; ShardTable::ALL.len()]);
@@ -29,7 +33,7 @@ impl IndexMut<ShardTable> for Usage {
 }
 
 impl Usage {
-    /// Returns about how much memory the profiles and keys take, in bytes.
+    /// Returns about how much memory the profiles and keys take, in bytes. Includes the room that visitors have reserved.
     pub fn bytes(&self) -> u64 {
         let keys: u64 = KeyKind::ALL.into_iter().map(|kind| self[kind.table()]).sum();
         let profiles = [
@@ -47,7 +51,7 @@ impl Usage {
         self[ShardTable::ProfileBytes] += symbols.words.bytes() as u64;
     }
 
-    /// Updates the usage when profile `old` is replaced by `new`. O(values of both profiles).
+    /// Updates the usage when profile `old` is replaced by `new`. O(values of both profiles), plus O(propositions) for a visitor.
     pub(crate) fn replace(&mut self, customer: &str, old: Option<&Profile>, new: &Profile) {
         old.into_iter().flat_map(|old| sizes(customer, old)).for_each(|(table, size)| self[table] -= size);
         sizes(customer, new).into_iter().for_each(|(table, size)| self[table] += size);
@@ -78,12 +82,10 @@ fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 4] {
         (false, true) => (profile.droppable_weight() + profile.visit_bytes(customer)) as u64,
         (false, false) => bytes,
     };
+    let unanswered = profile.offer_facts().propositions().iter().filter(|known| !known.is_joined).count();
+    let staying = bytes - droppable + unanswered as u64 * UNANSWERED_BYTES;
+
     let visitors = u64::from(profile.idle_since().is_some());
     let opt_outs = profile.own_opt_outs().len().div_ceil(OPT_OUTS_PER_ENTRY) as u64;
-    [
-        (Visitors, visitors),
-        (VisitorBytes, droppable),
-        (VisitorHistoryBytes, bytes - droppable),
-        (VisitorOptOuts, opt_outs),
-    ]
+    [(Visitors, visitors), (VisitorBytes, droppable), (VisitorHistoryBytes, staying), (VisitorOptOuts, opt_outs)]
 }

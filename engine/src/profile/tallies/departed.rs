@@ -1,4 +1,4 @@
-//! The experiment results of visitors who were dropped, as sums without ids (docs/adr/0055).
+//! The experiment results of visitors whose histories have expired, as sums without ids (docs/adr/0055).
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::profile::tallies::experiments::{EVERY_OFFER, ExperimentId, Participat
 use crate::profile::tallies::phases::{Contest, Phase};
 use crate::time::{Day, Timestamp};
 
-/// The key of one sum of dropped visitors: the query that it answers, and the day, source and phase of enrollment.
+/// The key of one sum of departed visitors: the query that it answers, and the day, source and phase of enrollment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) struct Cell {
     /// The day of enrollment. It sorts first, so that expired sums are at the front.
@@ -34,7 +34,7 @@ impl Cell {
     }
 }
 
-/// The experiment results of one tenant's dropped visitors. The number of sums depends on the catalog and the days, not
+/// The experiment results of one tenant's departed visitors. The number of sums depends on the catalog and the days, not
 /// on the number of visitors. A clone is O(1).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Departed(pub(crate) Map<Cell, PhaseTally, 32>);

@@ -5,6 +5,7 @@ use proffer_fuzz::{Choices, soak};
 use super::*;
 use crate::decision_log::{columns, records};
 use crate::real_cases::person::random_bytes;
+use crate::sites::visitors::used;
 
 const DEVICE: &str = "visitor:web:eve";
 
@@ -141,7 +142,7 @@ impl Run {
 
         json!({
             "report": report["items"], "spent": budget["spent"], "arms": results["arms"], "outcomes": outcomes,
-            "metrics": self.shop.profile("cy").await["metrics"],
+            "metrics": [self.shop.profile("cy").await["metrics"], self.shop.profile(DEVICE).await["metrics"]],
         })
     }
 }
@@ -173,15 +174,17 @@ fn kind_of_shop(number: u32) -> (Value, Value) {
     }
 }
 
-/// Runs a history in both shops, and returns its counts.
-async fn assert_drops_change_nothing(kind: u32, steps: &[(Step, &'static str)]) -> Value {
+/// Runs a history in both shops. Returns its counts if the device was dropped with a history, and otherwise `None`.
+async fn assert_drops_change_nothing(kind: u32, steps: &[(Step, &'static str)]) -> Option<Value> {
     let mut runs = Vec::new();
+    let mut has_dropped = false;
     for quotas in [json!({}), dropping()] {
         let mut run = Run::start(quotas, &kind_of_shop(kind)).await;
         let mut answers = Vec::new();
         for (number, &(step, customer)) in steps.iter().enumerate() {
             run.shop.node.clock.advance(Duration::from_secs(61));
             answers.push(run.step(step, customer, number).await);
+            has_dropped |= matches!(step, Wait | Crowd) && run.shop.is_dropped(DEVICE).await;
         }
 
         runs.push((answers, run.counts().await));
@@ -189,7 +192,7 @@ async fn assert_drops_change_nothing(kind: u32, steps: &[(Step, &'static str)]) 
     }
 
     assert_eq!(runs[0], runs[1], "shop {kind}: {steps:?}");
-    runs.swap_remove(0).1
+    has_dropped.then(|| runs.swap_remove(0).1)
 }
 
 #[tokio::test(start_paused = true)]
@@ -201,19 +204,21 @@ async fn every_answer_and_count_is_the_same_with_and_without_drops() {
     let links = [SignIn, SignIn, SignOut];
     let kinds = [&of_pages[..], &tracked, &named, &unnamed, &links, &[Wait; 3], &[Crowd; 4]].concat();
 
+    let mut with_drops = 0;
     for seed in 0..soak(16) {
         let bytes = random_bytes(seed);
         let mut choices = Choices::new(&bytes);
         let steps = (0..14).map(|_| (*choices.pick(&kinds), *choices.pick(&[DEVICE, DEVICE, "cy"])));
-        assert_drops_change_nothing(seed, &Vec::from_iter(steps)).await;
+        with_drops += u32::from(assert_drops_change_nothing(seed, &Vec::from_iter(steps)).await.is_some());
     }
+    assert!(with_drops >= soak(16) / 3, "only {with_drops} histories have dropped the device");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_sign_in_withdraws_the_impression_that_a_dropped_visitors_click_has_implied() {
     for drop in [Wait, Crowd] {
         let steps = [(Unnamed("click"), DEVICE), (Unnamed("impression"), "cy"), (drop, DEVICE), (SignIn, DEVICE)];
-        let counts = assert_drops_change_nothing(0, &steps).await;
+        let counts = assert_drops_change_nothing(0, &steps).await.unwrap();
         assert_eq!([&counts["report"][0]["impressions"], &counts["spent"]], [1, 1]);
     }
 }
@@ -221,14 +226,21 @@ async fn a_sign_in_withdraws_the_impression_that_a_dropped_visitors_click_has_im
 #[tokio::test(start_paused = true)]
 async fn a_view_with_a_token_and_one_without_are_two_after_a_drop() {
     let steps = [Recommend, Unnamed("click"), Wait, Named("impression"), Wait, Unnamed("impression")];
-    assert_eq!(assert_drops_change_nothing(0, &steps.map(|step| (step, DEVICE))).await["spent"], 2);
+    assert_eq!(assert_drops_change_nothing(0, &steps.map(|step| (step, DEVICE))).await.unwrap()["spent"], 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_evicted_device_still_leads_to_its_person() {
-    let steps = [Recommend, Named("impression"), SignIn, Crowd, Unnamed("click"), Order];
-    let counts = assert_drops_change_nothing(0, &steps.map(|step| (step, DEVICE))).await;
-    assert_eq!(counts["spent"], 1);
+    let mut run = Run::start(dropping(), &kind_of_shop(0)).await;
+    for (number, step) in [Recommend, Named("impression"), SignIn, Crowd, Wait].into_iter().enumerate() {
+        run.shop.node.clock.advance(Duration::from_secs(61));
+        run.step(step, DEVICE, number).await;
+    }
+    assert_eq!(used(&run.shop, "visitors").await, 0);
+
+    run.step(Unnamed("conversion"), DEVICE, 9).await;
+    assert_eq!(run.shop.profile(DEVICE).await["customerId"], "cy");
+    assert_eq!(run.shop.impressions_and_conversions().await, json!([[1, 1]]));
 }
 
 #[tokio::test(start_paused = true)]
