@@ -51,7 +51,7 @@ async fn export_with(shop: &Shop, between: impl AsyncFnOnce() -> bool) -> Result
             let mut head = String::new();
             while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.expect("a request") > 0 {}
             let Some(path) = head.split(' ').nth(1) else { continue };
-            let is_whole = match between.take_if(|_| path.contains("&cursor")) {
+            let is_whole = match between.take_if(|_| path.contains("/profiles?") && path.contains("&cursor")) {
                 Some(between) => between().await,
                 None => true,
             };
@@ -175,6 +175,15 @@ async fn a_merge_into_a_customer_who_was_already_read_loses_nothing() {
     export_with(&shop, merge).await.unwrap();
     let copy = copy_of(&shop).profile(into).await;
     assert_eq!([&copy["attributes"]["moved"], &copy["metrics"]["spent"]], [&json!(true), &json!(85)]);
+}
+
+#[tokio::test]
+async fn a_customer_who_was_merged_just_before_the_export_is_written_once() {
+    let shop = crowd(2, 0).await;
+    shop.node.client().post("/profiles/c0/merge", &json!({"from": "c1"})).await.unwrap();
+
+    shop.run("proffer export profiles out --history").unwrap();
+    assert_eq!(ids(&lines(&shop, "out/profiles.ndjson")), ["c0"]);
 }
 
 #[tokio::test]

@@ -157,9 +157,13 @@ impl Export<'_> {
     async fn write_all(&mut self) -> anyhow::Result<()> {
         self.folder.open(PROFILES)?;
         self.write_schemas().await?;
-        let (from, until) = self.write_profiles().await?;
+        let position = end_of_log(self.client).await?;
+        let until = self.write_profiles().await?;
 
-        for customer in merge_targets(self.client, from, until).await? {
+        // A merge can move data from a page that is not read yet to a page that was. So its target must be read again.
+        let changes = read_changes(self.client, position, until).await?;
+        changes.warn();
+        for customer in changes.merge_targets {
             let path = format!("/profiles?history={}&customerId={}", self.has_history, query_escaped(&customer));
             let page: ProfilePage = typed(&retry(|| self.client.get(&path)).await?)?;
             page.items.into_iter().try_for_each(|profile| self.write_profile(profile))?;
@@ -200,17 +204,14 @@ impl Export<'_> {
         Ok(())
     }
 
-    /// Writes all profiles, and returns the times at which the first and the last page were read.
-    async fn write_profiles(&mut self) -> anyhow::Result<(Timestamp, Timestamp)> {
+    /// Writes all profiles, and returns the time at which the last page was read.
+    async fn write_profiles(&mut self) -> anyhow::Result<Timestamp> {
         let start = format!("/profiles?history={}", self.has_history);
         let mut path = start.clone();
-        let mut first = None;
         loop {
             let page: ProfilePage = typed(&retry(|| self.client.get(&path)).await?)?;
-            let read_at: Timestamp = page.read_at.parse().context(UNEXPECTED_ANSWER)?;
-            let from = *first.get_or_insert(read_at);
             page.items.into_iter().try_for_each(|profile| self.write_profile(profile))?;
-            let Some(cursor) = page.next_cursor else { return Ok((from, read_at)) };
+            let Some(cursor) = page.next_cursor else { return page.read_at.parse().context(UNEXPECTED_ANSWER) };
             path = format!("{start}&cursor={}", query_escaped(&cursor));
         }
     }
@@ -264,46 +265,67 @@ impl Export<'_> {
     }
 }
 
-/// Returns the customers into whom a profile was merged while the profiles were listed, and warns of erasures in that time.
-///
-/// A merge can move data from a page that is not read yet to a page that was. So its target must be read again.
-async fn merge_targets(client: &Client, from: Timestamp, until: Timestamp) -> anyhow::Result<BTreeSet<String>> {
-    let mut targets = BTreeSet::new();
-    let mut erasures = 0_u64;
-    let mut has_gap = false;
-    let mut position = format!("from={}", query_escaped(&(from - SLACK).to_string()));
+/// The merges and erasures in a part of the decision log.
+#[derive(Default)]
+struct Changes {
+    merge_targets: BTreeSet<String>,
+    erasures: u64,
+    /// True if merges may be missing from the log.
+    has_gap: bool,
+    /// The query parameter that continues after this part.
+    next: String,
+}
+
+impl Changes {
+    fn warn(&self) {
+        if self.erasures > 0 {
+            eprintln!(
+                "warning: customers erased during the export: {}. The files may still have their data; \
+                 delete the files, and export again",
+                self.erasures
+            );
+        }
+        if self.has_gap {
+            eprintln!(
+                "warning: the decision log has a gap, so a profile that was merged during the export may be missing; \
+                 export again"
+            );
+        }
+    }
+}
+
+/// Returns the query parameter that skips the decision log's present records. A time would also select some merges from
+/// just before, whose customers would then be written twice.
+async fn end_of_log(client: &Client) -> anyhow::Result<String> {
+    // Any page has the time of the node's clock.
+    let page: ProfilePage = typed(&retry(|| client.get("/profiles?customerId=any")).await?)?;
+    let now: Timestamp = page.read_at.parse().context(UNEXPECTED_ANSWER)?;
+
+    let position = format!("from={}", query_escaped(&(now - SLACK).to_string()));
+    Ok(read_changes(client, position, now).await?.next)
+}
+
+/// Reads the decision log from `position`, a query parameter, to its end or until shortly after the time `until`.
+async fn read_changes(client: &Client, position: String, until: Timestamp) -> anyhow::Result<Changes> {
+    let mut changes = Changes { next: position, ..Changes::default() };
     let mut is_done = false;
 
     while !is_done {
-        let path = format!("/decision-log?limit={LOG_PAGE_MAX}&{position}");
+        let path = format!("/decision-log?limit={LOG_PAGE_MAX}&{}", changes.next);
         let answer = retry(|| client.get(&path)).await?;
         let page: Page<Vec<LogRecord<'_>>> = typed(&answer)?;
         is_done = page.up_to_date || page.items.is_empty();
 
         for record in page.items {
-            let time = || record.time.parse::<Timestamp>().context(UNEXPECTED_ANSWER);
             match record.r#type {
-                "merge" => targets.extend(record.customer_id.map(str::to_owned)),
-                "erasure" => erasures += u64::from(time()? >= from),
-                "gap" => has_gap |= record.affects_outcomes == Some(true),
-                "watermark" => is_done |= time()? >= until + SLACK,
+                "merge" => changes.merge_targets.extend(record.customer_id.map(str::to_owned)),
+                "erasure" => changes.erasures += 1,
+                "gap" => changes.has_gap |= record.affects_outcomes == Some(true),
+                "watermark" => is_done |= record.time.parse::<Timestamp>().context(UNEXPECTED_ANSWER)? >= until + SLACK,
                 _ => {}
             }
         }
-        position = format!("cursor={}", query_escaped(&page.next_cursor));
+        changes.next = format!("cursor={}", query_escaped(&page.next_cursor));
     }
-
-    if erasures > 0 {
-        eprintln!(
-            "warning: customers erased during the export: {erasures}. The files may still have their data; \
-             delete the files, and export again"
-        );
-    }
-    if has_gap {
-        eprintln!(
-            "warning: the decision log has a gap, so a profile that was merged during the export may be missing; \
-             export again"
-        );
-    }
-    Ok(targets)
+    Ok(changes)
 }
