@@ -298,42 +298,65 @@ impl Visit {
         self.ctx.app.pepper.digest(self.ctx.tenant(), &visitors, xxh3_128(request_id.as_bytes()))
     }
 
-    /// Merges a visitor into the signed-in customer if the site has `mergeOnSignIn`. Returns the error of a
-    /// failed merge. If the error is retryable, the browser's next sign-in tries again.
+    /// Like [`Visit::merge_visitor`], for a call that only shows both ids. Every call of a page does that, so this node
+    /// tries a pair once an hour, unless a later attempt may succeed.
     pub(super) async fn sign_in(&self, visitor: &str, person: &Person) -> Option<Error> {
-        let may_store = !self.is_bot && !self.has_gpc() && self.admitted.is_ok();
-        if !self.site.body.merge_on_sign_in || person.proof.is_anonymous() || !may_store {
+        if !self.may_merge(person) {
             return None;
         }
 
-        let ctx = &self.ctx;
+        let rates = &self.ctx.app.site_rates;
         let from = self.visitor(visitor).customer;
-        // A page shows both ids in every call. This node tries a pair once an hour.
-        let pair = (ctx.view.number, &from.0, &person.customer.0);
-        let attempt = ctx.app.site_rates.take(pair, Rate::new(1, HOUR), false)?;
+        let attempt = rates.take((self.ctx.view.number, &from.0, &person.customer.0), Rate::new(1, HOUR), false)?;
 
-        if let Err(error) = Box::pin(self.check_token(person)).await {
-            // The next call can have a new token.
-            ctx.app.site_rates.give_back(attempt);
+        // The next call can have a new token, or come within the limit.
+        if let Err(error) = self.admit_merge(person).await {
+            rates.give_back(attempt);
             return Some(error);
         }
 
-        if ctx
-            .app
-            .site_rates
-            .take((ctx.view.number, "sign-ins", &person.customer.0), Rate::new(SIGN_INS_PER_HOUR, HOUR), false)
-            .is_none()
-        {
-            ctx.app.site_rates.give_back(attempt);
-            return None;
-        }
-
-        let merging = ctx.handle().merge_profiles(ctx.tenant(), &person.customer, &from, self.call(person));
-        let error = Box::pin(merging).await.err()?;
+        let error = self.merge(&from, person).await.err()?;
         if error.retryable() {
-            ctx.app.site_rates.give_back(attempt);
+            rates.give_back(attempt);
         }
         Some(error)
+    }
+
+    /// Merges a visitor into the signed-in customer if the site has `mergeOnSignIn`.
+    ///
+    /// # Errors
+    /// The token is from before an erasure, the customer has had too many sign-ins, or the merge has failed.
+    pub(super) async fn merge_visitor(&self, visitor: &str, person: &Person) -> Result<(), Error> {
+        if !self.may_merge(person) {
+            return Ok(());
+        }
+
+        self.admit_merge(person).await?;
+        self.merge(&self.visitor(visitor).customer, person).await
+    }
+
+    fn may_merge(&self, person: &Person) -> bool {
+        let may_store = !self.is_bot && !self.has_gpc() && self.admitted.is_ok();
+        self.site.body.merge_on_sign_in && !person.proof.is_anonymous() && may_store
+    }
+
+    /// Checks the customer's token, and counts a sign-in toward the customer's limit.
+    async fn admit_merge(&self, person: &Person) -> Result<(), Error> {
+        Box::pin(self.check_token(person)).await?;
+
+        let customer = (self.ctx.view.number, "sign-ins", &person.customer.0);
+        match self.ctx.app.site_rates.take(customer, Rate::new(SIGN_INS_PER_HOUR, HOUR), false) {
+            Some(_) => Ok(()),
+            None => Err(Error::Invalid(format!(
+                "pages have merged {SIGN_INS_PER_HOUR} visitors into this customer within an hour; try again later, or \
+                 merge from a server with an API key"
+            ))),
+        }
+    }
+
+    async fn merge(&self, from: &CustomerId, person: &Person) -> Result<(), Error> {
+        let ctx = &self.ctx;
+        Box::pin(ctx.handle().merge_profiles(ctx.tenant(), &person.customer, from, self.call(person))).await.map(drop)
     }
 
     /// Returns the person's profile. A visitor who was merged into a customer is first unlinked from that customer.

@@ -555,7 +555,7 @@ impl Sender<'_> {
                     .err()
             }
             Some(page) if page.site.body.merge_on_sign_in && source.is_visitor() => {
-                page.sign_in(&previous.unwrap_or_default(), &target).await
+                page.merge_visitor(&previous.unwrap_or_default(), &target).await.err()
             }
             Some(_) => {
                 let cause = match source.is_visitor() {

@@ -135,6 +135,22 @@ async fn a_late_message_restores_no_erased_customer_and_none_of_the_merged_ids()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pages_alias_merges_again_after_a_sign_out_and_is_rejected_beyond_the_limit() {
+    let shop = Shop::tracking(json!([])).await;
+    let token = shop.token("Web", json!({})).await;
+    let alias = |browser: usize| message("alias", &token, json!({"previousId": browser.to_string()}));
+
+    for _ in 0..2 {
+        assert_eq!(shop.as_page(&[alias(0)]).await, ALL_ACCEPTED);
+        assert_eq!(shop.profile("visitor:web:0").await["customerId"], "ann");
+        shop.hero(json!({"visitor": "0"})).await;
+    }
+
+    let rejected = shop.as_page(&Vec::from_iter((1..20).map(alias))).await;
+    assert!(rejected.len() == 1 && rejected[0].contains("within an hour"), "{rejected:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_message_does_not_follow_an_erased_id_into_a_merge() {
     let shop = Shop::tracking(json!([])).await;
     let [erased, other] = [0, 1].map(|shard| shop.node.customer_in(ShardId(shard)));
