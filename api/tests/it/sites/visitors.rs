@@ -391,6 +391,8 @@ async fn a_history_takes_the_same_room_after_a_drop_and_a_full_table_accepts_opt
     assert_eq!(opt_out(&shop, "v").await, 200);
     let refund = with(order("1"), &json!({"refundId": "r", "value": -1, "idempotencyKey": "refund"}));
     shop.node.ok("POST", "/api/v1/events", &refund.to_string()).await;
+    let early = with(refund, &json!({"customerId": "visitor:23:unknown"}));
+    shop.node.ok("POST", "/api/v1/events", &early.to_string()).await;
 
     shop.node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "visitor:23:v"}"#).await;
     assert_eq!(shop.opt_outs("ann").await.len(), 1);
@@ -412,6 +414,18 @@ async fn an_export_has_the_history_of_a_dropped_visitor() {
 
     let visitor = listed.iter().find(|profile| profile["customerId"] == "visitor:web:v").unwrap();
     assert_eq!(visitor["history"][0]["outcome"], "impression");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_visitor_can_opt_out_although_no_other_visitor_can_be_evicted() {
+    let shop = open(json!([]), json!({})).await;
+    shop.get(shop.ads("v", json!({})).await[0]["impressionUrl"].as_str().unwrap()).await;
+    pass_days(&shop, 31).await;
+    shop.set_quotas(json!({"visitors": 0})).await;
+
+    assert_eq!(opt_out(&shop, "v").await, 200);
+    shop.node.ok("PUT", "/api/v1/profiles/visitor:23:w/preferences", r#"{"optOuts": [{"scope": "all"}]}"#).await;
+    assert_eq!([shop.opt_outs("visitor:23:v").await.len(), shop.opt_outs("visitor:23:w").await.len()], [1, 1]);
 }
 
 #[tokio::test(start_paused = true)]

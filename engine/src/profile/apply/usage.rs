@@ -260,7 +260,7 @@ impl<'a> Allowance<'a> {
         let has_stake = |stored: &Profile| stored.has_counts() || !stored.opt_outs().is_empty();
         let is_new_id = |(id, _): &(ProfileId, Profile)| !reader.profile(id).as_deref().is_some_and(has_stake);
         let is_bare_link = !has_key && matches!(op, ShardOp::Merge(_)) && writes.profiles.iter().any(is_new_id);
-        if priority == Priority::OptOut || !(op.adds_facts() || is_bare_link) {
+        if priority == Priority::OptOut || has_key && is_refund || !(op.adds_facts() || is_bare_link) {
             after[VisitorHistoryBytes] = before[VisitorHistoryBytes];
         }
 
@@ -308,6 +308,8 @@ impl<'a> Allowance<'a> {
                     left.replace(&id.customer.0, Some(&profile), &Profile::default());
                     visitors.push(id.customer);
                 }
+                // An opt-out must not wait for another visitor's merge. Only a server can add other data with one.
+                None if priority == Priority::OptOut && (!has_key || is_known()) => break,
                 // The visitors who cannot be evicted may all have come without a key.
                 None if has_key && before[table] < self.limit(table, Priority::OptOut, true) => {
                     if self.pressure == Pressure::Low && priority != Priority::OptOut {
