@@ -402,6 +402,8 @@ pub struct RespondRequest {
     pub expires_at: Option<Timestamp>,
     /// The id that the proposition's decision was made for. That is `customer`, or an id that was merged into its profile.
     pub decided_for: Option<CustomerId>,
+    /// True if the outcome came with a site's event token, with which each outcome type counts only once.
+    pub has_event_token: bool,
     /// The offer that was shown.
     pub offer: OfferKey,
     /// The creative that was shown, or `NONE`.

@@ -177,6 +177,7 @@ impl Visit {
                 decided_at: Some(decision.at),
                 expires_at: Some(decision.expires_at),
                 decided_for: Some(decision.customer.clone()),
+                has_event_token: true,
                 offer: shown.offer,
                 creative: shown.creative,
                 channel: shown.channel,

@@ -285,6 +285,7 @@ impl ShardLeader {
 
         let mut respond = plan_respond(&view.catalog, subject.profile, &escrow, planned, &at);
         respond.order.iter_mut().for_each(|order| order.is_excess = provenance.is_excess);
+        respond.has_event_token = request.has_event_token;
         // The opt-out of a held-out customer has the time of its decision.
         respond.is_bare_opt_out = request.is_bare_opt_out() && request.decided_at.is_none();
         Ok(measure_respond(&view.catalog, subject.profile, respond))

@@ -150,6 +150,7 @@ async fn buy(
         decided_at: None,
         expires_at: None,
         decided_for: None,
+        has_event_token: false,
         offer,
         creative: CreativeKey::NONE,
         channel: ChannelKey::NONE,

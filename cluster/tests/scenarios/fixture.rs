@@ -233,6 +233,7 @@ pub(super) async fn impression(
         decided_at: decided.map(|(_, at)| at),
         expires_at: None,
         decided_for: None,
+        has_event_token: false,
         offer,
         creative: CreativeKey::NONE,
         channel: ChannelKey::NONE,

@@ -196,6 +196,7 @@ impl Bench {
             decided_at: None,
             expires_at: None,
             decided_for: None,
+            has_event_token: false,
             offer,
             creative: CreativeKey::NONE,
             channel: ChannelKey::NONE,

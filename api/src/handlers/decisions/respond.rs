@@ -162,6 +162,7 @@ fn outcome(
         decided_at,
         expires_at: token.map(|token| token.expires_at),
         decided_for: None,
+        has_event_token: false,
         offer: shown.offer,
         creative: shown.creative,
         channel: shown.channel,

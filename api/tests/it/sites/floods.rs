@@ -256,6 +256,24 @@ async fn a_pixel_with_a_key_keeps_its_key_when_pages_have_filled_their_table() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_server_that_repeats_a_pages_pixel_adds_nothing_to_an_experiment_although_the_key_had_no_room() {
+    let shop = open().await;
+    let key = key_of(Role::Channel);
+    shop.set_quotas(json!({"siteOutcomeKeys": 0})).await;
+    shop.node.ok("PUT", "/api/v1/settings?wait=all", r#"{"globalHoldout": {"percent": 0}}"#).await;
+
+    let request = json!({"placements": [{"networkId": 23, "adTypes": [5], "eventIds": [2]}], "user": {"key": "ann"}});
+    let ads = browse(&shop.node, "POST", "/api/v2", &[("X-Adzerk-ApiKey", &key)], &request).await.json();
+    let pixel = ads["decisions"]["div0"]["events"][0]["url"].as_str().unwrap();
+    let pixel = format!("{}&override=80", pixel.trim_start_matches("http://offers.example"));
+    shop.get(&pixel).await;
+    browse(&shop.node, "GET", &pixel, &[("X-Adzerk-ApiKey", &key)], &Value::Null).await;
+
+    let results = shop.node.ok("GET", "/api/v1/experiments/global-holdout/results", "").await;
+    assert_eq!(results["arms"]["treatment"]["revenue"], 80);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_pixels_of_a_servers_decisions_for_visitors_count_as_long_as_those_decisions_pass() {
     let shop = open().await;
     shop.set_quotas(json!({"visitorHistoryBytes": 6_000})).await;

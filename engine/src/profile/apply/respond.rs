@@ -84,7 +84,11 @@ impl<L: StateReader> Draft<'_, L> {
         let mut answer = Responded { repeat, ..Responded::default() };
 
         // A page can repeat an outcome at will, so experiments hear it once for each offer and day.
-        let is_heard = respond.provenance.trust == Trust::Key || respond.is_first_of_day(profile, now);
+        // A server can repeat a page's pixel whose key had no room.
+        let is_heard = match respond.provenance.trust {
+            Trust::Key => !(repeat && respond.has_event_token),
+            Trust::Token(_) | Trust::Anonymous(_) => respond.is_first_of_day(profile, now),
+        };
 
         let mut logged = respond.logged(self.origin());
         let mut charge = Charge::default();

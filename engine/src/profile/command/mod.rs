@@ -557,6 +557,8 @@ pub struct Respond {
     pub withheld: bool,
     /// True for an opt-out whose decision was refused. It is `withheld` so that it counts nothing, but not by a holdout.
     pub is_bare_opt_out: bool,
+    /// True if the outcome came with a site's event token, with which each outcome type counts only once.
+    pub has_event_token: bool,
     /// The holdouts by which a merge decides `withheld` again; `None` for an order, and if the sender has left no doubt.
     pub holdouts: Option<Holdouts>,
     /// The changes to behavioral metrics, for the outcome and for the impression that it may imply.

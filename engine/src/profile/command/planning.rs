@@ -140,6 +140,7 @@ pub fn plan_respond(
         opt_out: request.opt_out,
         withheld: request.withheld,
         is_bare_opt_out: false,
+        has_event_token: false,
         holdouts,
         metrics: MetricUpdates::default(),
     }

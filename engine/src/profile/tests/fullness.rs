@@ -150,6 +150,7 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         opt_out: None,
         withheld: false,
         is_bare_opt_out: false,
+        has_event_token: false,
         holdouts: None,
         order: None,
         metrics: Default::default(),

@@ -218,6 +218,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         opt_out: Some(OptOut::Category(CategoryKey(5))),
         withheld: false,
         is_bare_opt_out: false,
+        has_event_token: false,
         holdouts: None,
         order: None,
         metrics: Default::default(),

@@ -104,6 +104,7 @@ pub(crate) fn impression_of(ProfileId { tenant, customer }: ProfileId, key: u64)
         opt_out: None,
         withheld: false,
         is_bare_opt_out: false,
+        has_event_token: false,
         holdouts: None,
         order: None,
         metrics: Default::default(),

@@ -155,6 +155,7 @@ pub(crate) fn messages() -> Vec<Message> {
         decided_at: Some(Timestamp(3)),
         expires_at: Some(Timestamp(8)),
         decided_for: Some(customer("d")),
+        has_event_token: false,
         offer: OfferKey(6),
         creative: CreativeKey(7),
         channel: ChannelKey(8),

@@ -151,6 +151,7 @@ fn responding(
         opt_out: None,
         withheld: false,
         is_bare_opt_out: false,
+        has_event_token: false,
         holdouts: None,
         order: None,
         metrics: Default::default(),

@@ -127,6 +127,7 @@ impl Fixture {
             opt_out: None,
             withheld: false,
             is_bare_opt_out: false,
+            has_event_token: false,
             holdouts: None,
             order: None,
             metrics: Default::default(),
