@@ -348,8 +348,8 @@ impl Visit {
         match self.ctx.app.site_rates.take(customer, Rate::new(SIGN_INS_PER_HOUR, HOUR), false) {
             Some(_) => Ok(()),
             None => Err(Error::Invalid(format!(
-                "pages have merged {SIGN_INS_PER_HOUR} visitors into this customer within an hour; try again later, or \
-                 merge from a server with an API key"
+                "pages have sent {SIGN_INS_PER_HOUR} sign-ins of this customer within an hour; try again later, or merge \
+                 from a server with an API key"
             ))),
         }
     }

@@ -317,7 +317,7 @@ async fn a_page_that_collects_decisions_can_report_all_their_impressions_and_lea
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_table_of_histories_lets_a_page_sign_in_only_the_visitors_that_have_one() {
+async fn sign_ins_need_no_room_among_the_histories_and_their_links_take_none() {
     let shop = open().await;
     shop.hero(json!({"visitor": "known"})).await;
     shop.set_quotas(json!({"visitorHistoryBytes": 0})).await;
@@ -326,7 +326,8 @@ async fn a_full_table_of_histories_lets_a_page_sign_in_only_the_visitors_that_ha
         let offer = shop.hero(json!({"visitor": visitor, "customer": shop.token("web", json!({})).await})).await;
         assert_eq!(name(&offer), "Bike");
     }
-    assert_eq!(shop.node.ok("GET", "/api/v1/profiles/ann", "").await["mergedIds"], json!(["visitor:web:known"]));
+    let merged = shop.node.ok("GET", "/api/v1/profiles/ann", "").await["mergedIds"].take();
+    assert_eq!((merged.as_array().unwrap().len(), used(&shop, "visitorHistoryBytes").await), (2, 0));
 }
 
 #[tokio::test(start_paused = true)]

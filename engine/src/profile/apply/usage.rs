@@ -93,12 +93,6 @@ impl ShardOp {
             || matches!(self, ShardOp::PatchProfile { patch, .. } if patch.as_of.is_some())
     }
 
-    /// Returns true if the operation can add facts or counts to a history.
-    fn adds_facts(&self) -> bool {
-        use ShardOp::{Codes, Event, Hold, Past, Respond, Take};
-        matches!(self, Take(_) | Respond(_) | Event(_) | Past(_) | Hold(_) | Codes(_))
-    }
-
     /// Returns true for an outcome that names its decision.
     fn names_decision(&self) -> bool {
         matches!(self, ShardOp::Respond(respond) if respond.proposition.is_some())
@@ -256,11 +250,7 @@ impl<'a> Allowance<'a> {
                 check_half_of_profile(draft, id, profile, priority)?;
             }
         }
-        // An opt-out, a refund or a sign-in must not wait for room, unless a page would only store the link of a new id.
-        let has_stake = |stored: &Profile| stored.has_counts() || !stored.opt_outs().is_empty();
-        let is_new_id = |(id, _): &(ProfileId, Profile)| !reader.profile(id).as_deref().is_some_and(has_stake);
-        let is_bare_link = !has_key && matches!(op, ShardOp::Merge(_)) && writes.profiles.iter().any(is_new_id);
-        if priority == Priority::OptOut || has_key && is_refund || !(op.adds_facts() || is_bare_link) {
+        if !needs_room_in_history(op, priority, has_key) {
             after[VisitorHistoryBytes] = before[VisitorHistoryBytes];
         }
 
@@ -412,6 +402,13 @@ impl<'a> Allowance<'a> {
             (_, true) => share,
         }
     }
+}
+
+/// Returns true if a full `visitorHistoryBytes` refuses the write. An opt-out, a server's refund and a sign-in pass.
+fn needs_room_in_history(op: &ShardOp, priority: Priority, has_key: bool) -> bool {
+    use ShardOp::{Codes, Event, Hold, Past, Respond, Take};
+    let is_urgent = priority == Priority::OptOut || has_key && op.order().is_some_and(Order::is_refund);
+    !is_urgent && matches!(op, Take(_) | Respond(_) | Event(_) | Past(_) | Hold(_) | Codes(_))
 }
 
 /// Refuses a write without an API key that grows a part of a profile beyond half of its limit.

@@ -98,6 +98,11 @@ impl Profile {
         !self.exposures.is_empty() || self.interactions.as_ref().is_some_and(|history| history.has_counts())
     }
 
+    /// Returns true if the id has a link to a customer, or remembers an earlier one. O(1).
+    pub(crate) fn has_links(&self) -> bool {
+        self.merges().is_some_and(|merges| *merges != Merges::default())
+    }
+
     /// Frees a visitor's interaction history if it holds only opt-outs, and moves the opt-outs into [`Visitor`].
     pub(crate) fn pack_opt_outs(&mut self) {
         let (Some(visitor), Some(history)) = (&mut self.visitor, &mut self.interactions) else { return };
@@ -136,7 +141,6 @@ impl InteractionHistory {
             pages,
             bucketing_ids,
             experiments,
-            merges,
             codes,
             code_holds,
             // These only add details to the fields above, or to impressions.
@@ -149,7 +153,8 @@ impl InteractionHistory {
             events: _,
             metrics: _,
             write_times: _,
-            // These have an expiry of their own.
+            // These stay for reasons of their own.
+            merges: _,
             opt_outs: _,
         } = self;
 
@@ -159,7 +164,7 @@ impl InteractionHistory {
             mandatory.is_some() || !(cap_uses.is_empty() && reservations.is_empty() && policy_holds.is_empty());
         let has_answers = !(keyed.is_empty() && pages.is_empty() && codes.is_empty() && code_holds.is_empty());
         let has_arm = !(ghosts.is_empty() && bucketing_ids.is_empty() && experiments.participations().is_empty());
-        has_facts || has_units || has_answers || has_arm || *merges != Merges::default()
+        has_facts || has_units || has_answers || has_arm
     }
 
     /// Returns the time at which the last proposition, outcome, order, hold, experiment window or link expires.
@@ -259,17 +264,17 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Removes a visitor's attributes, segments, rows and events. Deletes the rest too, unless it has counts that have
-    /// not expired.
+    /// Removes a visitor's attributes, segments, rows and events. Deletes the rest too, unless it has counts or links
+    /// that have not expired.
     pub(crate) fn drop_visitor(&mut self, id: ProfileId) {
         let profile = self.open_profile(&id);
-        let has_counts = profile.has_counts();
+        let is_needed = profile.has_counts() || profile.has_links();
         let Profile { visitor: Some(mut visitor), exposures, interactions, .. } = profile else { return };
         let mut history = interactions.unwrap_or_default();
 
         visitor.until = None;
         visitor.history_until = history.last_expiry(&visitor).unwrap_or_default().max(visitor.history_until);
-        if !has_counts || visitor.history_until <= self.now() {
+        if !is_needed || visitor.history_until <= self.now() {
             return self.delete_history(id, *history, *visitor);
         }
 

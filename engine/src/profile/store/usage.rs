@@ -76,8 +76,12 @@ fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 4] {
         return [(Profiles, count), (ProfileBytes, bytes - keyed), (DecisionKeyBytes, keyed), NOTHING];
     }
 
+    let has_counts = profile.has_counts();
+    // Each sign-in leaves a link, and only customers sign in. So a link alone takes the customers' room.
+    let lasting = if profile.has_links() && !has_counts { ProfileBytes } else { VisitorHistoryBytes };
+
     // What stays after a drop counts from the start, so that an eviction needs no room.
-    let droppable = match (profile.is_dropped(), profile.has_counts()) {
+    let droppable = match (profile.is_dropped(), has_counts || profile.has_links()) {
         (true, _) => 0,
         (false, true) => (profile.droppable_weight() + profile.visit_bytes(customer)) as u64,
         (false, false) => bytes,
@@ -87,5 +91,5 @@ fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 4] {
 
     let visitors = u64::from(profile.idle_since().is_some());
     let opt_outs = profile.own_opt_outs().len().div_ceil(OPT_OUTS_PER_ENTRY) as u64;
-    [(Visitors, visitors), (VisitorBytes, droppable), (VisitorHistoryBytes, staying), (VisitorOptOuts, opt_outs)]
+    [(Visitors, visitors), (VisitorBytes, droppable), (lasting, staying), (VisitorOptOuts, opt_outs)]
 }
