@@ -205,11 +205,16 @@ impl Snapshot {
     /// Returns the calendar of the customer's own time zone; `None` if the profile names no known time zone.
     #[inline]
     pub fn customer_calendar(&self, subject: Subject<'_>) -> Option<Calendar> {
-        let symbol = subject.symbols.find(self.shared.zone_attribute.as_ref()?)?;
+        let symbol = subject.symbols.find(self.zone_attribute()?)?;
         let profile = subject.profile?;
         profile
             .all_values()
             .find_map(|values| self.calendar().in_zone(values.get(symbol, &subject.symbols.words)?.as_text()?))
+    }
+
+    /// Returns the name of the attribute that has customers' time zones, if the tenant has set one.
+    pub fn zone_attribute(&self) -> Option<&str> {
+        self.shared.zone_attribute.as_deref()
     }
 
     /// Returns an offer as authored. O(1).

@@ -130,6 +130,42 @@ async fn a_drop_deletes_attributes_segments_and_events_and_only_a_history_keeps_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dropped_visitors_daily_cap_still_follows_its_time_zone() {
+    let shop = open(json!([{"scope": "profile", "limit": 1, "per": "day"}]), json!({"visitorIdleSeconds": 60})).await;
+    shop.node.ok("PUT", "/api/v1/settings?wait=all", r#"{"customerTimeZoneAttribute": "zone"}"#).await;
+    let attributes = json!({"attributes": {"zone": "Asia/Tokyo", "city": "Kyoto"}});
+    shop.node.ok("PUT", "/api/v1/profiles/visitor:web:v", &attributes.to_string()).await;
+    assert_eq!(name(&visit(&shop, "v").await), "Bike");
+
+    // It is 21:00 in Tokyo.
+    for (hours, offer) in [(2, "Book"), (2, "Bike"), (12, "Book")] {
+        shop.node.clock.advance(Duration::from_hours(hours));
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        let export = shop.export("visitor:web:v").await;
+        assert_eq!([&export["dropped"], &export["attributes"]], [&json!(true), &json!({"zone": "Asia/Tokyo"})]);
+        assert_eq!(name(&visit(&shop, "v").await), offer);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_visitor_is_not_dropped_while_it_holds_a_code() {
+    let shop = open(json!([]), json!({"visitors": 4, "visitorIdleSeconds": 1})).await;
+    let pool = json!({"name": "Sale", "offerId": "Bike", "kind": "shared", "code": "SALE"});
+    shop.node.ok("POST", "/api/v1/code-pools?wait=all", &pool.to_string()).await;
+    let hold = json!({"customerId": "visitor:web:v", "code": "SALE", "cartId": "1"});
+    assert_eq!(shop.node.ok("POST", "/api/v1/redemptions/hold", &hold.to_string()).await["valid"], true);
+
+    for number in 0..20 {
+        shop.node.clock.advance(Duration::from_secs(1));
+        visit(&shop, number).await;
+    }
+    assert!(!shop.is_dropped("visitor:web:v").await);
+
+    pass_days(&shop, 1).await;
+    assert_eq!(used(&shop, "visitors").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_evicted_visitor_keeps_its_reserved_units_its_caps_and_the_answer_for_a_retry() {
     let caps = json!([{"scope": "global", "limit": 100_000}, {"scope": "profile", "limit": 1}]);
     let shop = open(caps, json!({"visitors": 2})).await;

@@ -11,7 +11,7 @@ use crate::model::settings::quotas::{Quotas, ShardTable};
 use crate::profile::apply::draft::{Draft, Writes};
 use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::{Names, Refusal};
-use crate::profile::command::trust::{Evictions, Trust};
+use crate::profile::command::trust::{Evictions, NameHash, Trust};
 use crate::profile::command::{MergeStep, ShardOp};
 use crate::profile::ledger::facts::Order;
 use crate::profile::slots::SLOTS;
@@ -179,13 +179,16 @@ pub struct Allowance<'a> {
     pub pressure: Pressure,
     /// The tenant's outcome window in seconds.
     pub outcome_seconds: u32,
+    /// The tenant's `customerTimeZoneAttribute`.
+    pub zone_attribute: Option<NameHash>,
 }
 
 impl<'a> Allowance<'a> {
     /// Returns the limits of a tenant in a shard that holds this many `slots`.
-    pub fn new(catalog: &'a TenantCatalog, slots: u16, pressure: Pressure) -> Self {
+    pub fn new(catalog: &'a TenantCatalog, zone_attribute: Option<&str>, slots: u16, pressure: Pressure) -> Self {
         let outcome_seconds = u32::try_from(catalog.outcome_window_ms() / SECOND_MS).unwrap_or(u32::MAX);
-        Allowance { quotas: catalog.quotas(), slots, pressure, outcome_seconds }
+        let zone_attribute = zone_attribute.map(NameHash::of);
+        Allowance { quotas: catalog.quotas(), slots, pressure, outcome_seconds, zone_attribute }
     }
 
     /// Refuses writes that add to a full table, and returns the visitors and keys to evict, if any. With an API key,
@@ -289,7 +292,7 @@ impl<'a> Allowance<'a> {
         };
         let is_other = |id: &_| writes.profiles.iter().all(|(written, _)| written != id);
         let idlest = std::iter::once_with(|| reader.idlest(tenant)).flatten();
-        let mut idlest = idlest.filter(|(id, of)| is_other(id) && !of.is_merging()).take(EVICTIONS_PER_COMMAND);
+        let mut idlest = idlest.filter(|(id, of)| is_other(id) && of.is_evictable()).take(EVICTIONS_PER_COMMAND);
         let mut left = after;
         let mut visitors = Vec::new();
         while let Some(table) = [Visitors, VisitorBytes].into_iter().find(|table| left[*table] > room(*table)) {

@@ -8,20 +8,25 @@ use std::collections::BTreeSet;
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::keys::{CustomerId, TenantId};
+use crate::keys::{CustomerId, Symbol, TenantId};
 use crate::limits::{VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::Draft;
-use crate::profile::command::trust::{Caller, Evictions};
+use crate::profile::command::trust::{Caller, Evictions, NameHash};
 use crate::profile::command::{ShardOp, TakeAccount};
 use crate::profile::ledger::event_log::EventLog;
 use crate::profile::ledger::offer_facts::Evidence;
+use crate::profile::packed::values::{PackedValue, Values};
 use crate::profile::state::merges::Merges;
 use crate::profile::state::{InteractionHistory, Profile, Visitor};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
+use crate::profile::store::symbols::Symbols;
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::time::{DAY_MS, Day, SECOND_MS, Timestamp};
+
+/// An upper bound on the length of a time zone's name, in bytes.
+const ZONE_BYTES_MAX: usize = 64;
 
 /// The prefix of the profile ids of a site's anonymous visitors.
 pub const VISITOR_PREFIX: &str = "visitor:";
@@ -90,7 +95,26 @@ impl Profile {
         if !self.has_data() {
             return Some(visitor.opt_out_expiry());
         }
-        Some(visitor.until.unwrap_or(visitor.history_until))
+        self.last_hold_expiry().max(Some(visitor.until.unwrap_or(visitor.history_until)))
+    }
+
+    /// Returns true unless the visitor is being merged, or holds a code. A redemption may check the offer's rules again.
+    pub(crate) fn is_evictable(&self) -> bool {
+        !self.is_merging() && self.last_hold_expiry().is_none()
+    }
+
+    fn last_hold_expiry(&self) -> Option<Timestamp> {
+        self.interactions.as_ref()?.code_holds.iter().map(|hold| hold.expires_at).max()
+    }
+
+    /// Returns only the visitor's time zone, as attributes. It defines the days of caps, policies and metrics.
+    fn time_zone(&self, symbols: &Symbols) -> Values {
+        let wanted = self.visitor.as_ref().and_then(|visitor| visitor.zone_attribute);
+        let is_zone = |(name, value): &(Symbol, PackedValue<'_>)| {
+            wanted == Some(NameHash::of(symbols.name(*name)))
+                && (1..=ZONE_BYTES_MAX).contains(&value.text_len(&symbols.words))
+        };
+        Values::of_packed(Vec::from_iter(self.all_values().flat_map(Values::iter).find(is_zone)))
     }
 
     /// Returns true if the profile has history that the counts of later calls depend on. O(1).
@@ -167,12 +191,11 @@ impl InteractionHistory {
         has_facts || has_units || has_answers || has_arm
     }
 
-    /// Returns the time at which the last proposition, outcome, order, hold, experiment window or link expires.
+    /// Returns the time at which the last proposition, outcome, order, reservation, experiment window or link expires.
     /// A `visitor` also remembers who has received its opt-outs for as long as it has them. O(facts).
     fn last_expiry(&self, visitor: &Visitor) -> Option<Timestamp> {
         let facts = self.orders.iter().map(|order| order.until).chain(self.offers.last_expiry());
-        let holds = self.code_holds.iter().map(|hold| hold.expires_at);
-        let held = self.reservations.iter().map(|held| held.expires_at).chain(holds);
+        let held = self.reservations.iter().map(|held| held.expires_at);
         let windows = self.experiments.participations().iter().flat_map(|part| &part.windows);
         let given = self.merges.given_opt_outs().first().map(|_| visitor.opt_out_expiry());
         facts.chain(held).chain(windows.map(|window| window.end())).chain(self.merges.expiries()).chain(given).max()
@@ -242,10 +265,12 @@ impl<L: StateReader> Draft<'_, L> {
         let until = earlier.as_ref().and_then(|earlier| earlier.until).map_or(idle, |until| until.max(idle));
 
         let answerable = now.plus_ms(i64::from(caller.outcome_seconds) * SECOND_MS);
-        let others = earlier.map(|earlier| earlier.history_until).into_iter().chain(windows_end(op, now));
+        let others = earlier.as_ref().map(|earlier| earlier.history_until).into_iter().chain(windows_end(op, now));
         let history_until = others.fold(until.max(answerable), Timestamp::max);
 
-        let visitor = Visitor { last_visit: now, until: Some(until), history_until, opt_outs: Box::default() };
+        let zone_attribute = caller.zone_attribute.or(earlier.and_then(|earlier| earlier.zone_attribute));
+        let visitor =
+            Visitor { last_visit: now, until: Some(until), history_until, zone_attribute, opt_outs: Box::default() };
         profile.visitor = Some(Box::new(visitor));
         profile.pack_opt_outs();
     }
@@ -264,11 +289,13 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Removes a visitor's attributes, segments, rows and events. Deletes the rest too, unless it has counts or links
-    /// that have not expired.
+    /// Removes a visitor's segments, rows, events, and all attributes but its time zone. Deletes the rest too, unless
+    /// it has counts or links that have not expired.
     pub(crate) fn drop_visitor(&mut self, id: ProfileId) {
         let profile = self.open_profile(&id);
         let is_needed = profile.has_counts() || profile.has_links();
+        let attributes =
+            self.reader().symbols(&id.tenant).map(|symbols| profile.time_zone(symbols)).unwrap_or_default();
         let Profile { visitor: Some(mut visitor), exposures, interactions, .. } = profile else { return };
         let mut history = interactions.unwrap_or_default();
 
@@ -280,7 +307,13 @@ impl<L: StateReader> Draft<'_, L> {
 
         history.events = EventLog::default();
         history.write_times.clear();
-        let dropped = Profile { visitor: Some(visitor), exposures, interactions: Some(history), ..Profile::default() };
+        let dropped = Profile {
+            visitor: Some(visitor),
+            attributes,
+            exposures,
+            interactions: Some(history),
+            ..Profile::default()
+        };
         self.store_profile(id, dropped);
     }
 

@@ -1,6 +1,7 @@
 //! The trust level of a call.
 
 use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::keys::{CustomerId, SiteRowKey};
 use crate::model::settings::SourceKind;
@@ -53,6 +54,8 @@ pub struct Caller {
     pub idle_seconds: u32,
     /// The tenant's outcome window in seconds. A visitor's history stays that long after a visit.
     pub outcome_seconds: u32,
+    /// The tenant's `customerTimeZoneAttribute`, which a dropped visitor keeps.
+    pub zone_attribute: Option<NameHash>,
     /// The date in the tenant's time zone, which reports count the command under.
     pub day: Day,
     /// The tenant's `reportBytes`; `None` if the command adds nothing to reports.
@@ -63,6 +66,17 @@ pub struct Caller {
     pub evictions: Option<Box<Evictions>>,
     /// The present caps and metrics of the stored facts that the command counts or moves, unless those facts have them.
     pub plans: Vec<Plan>,
+}
+
+/// The lower 32 bits of the XXH3-64 of an attribute's name. Unlike a symbol, it is the same in every shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct NameHash(u32);
+
+impl NameHash {
+    /// Returns the hash of `name`.
+    pub fn of(name: &str) -> Self {
+        NameHash(xxh3_64(name.as_bytes()) as u32)
+    }
 }
 
 /// The visitors and keys that a command drops to make room. The leader chooses them, so replicas need no quotas.

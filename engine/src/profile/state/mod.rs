@@ -38,6 +38,7 @@ use crate::keys::{
 };
 use crate::model::settings::currency::Amount;
 use crate::profile::command::decision::Ghost;
+use crate::profile::command::trust::NameHash;
 use crate::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
 use crate::profile::ledger::event_log::EventLog;
 use crate::profile::ledger::fact_set::FactSet;
@@ -90,6 +91,8 @@ pub struct Visitor {
     pub(crate) until: Option<Timestamp>,
     /// The time before which a history with counts is not deleted. Opt-outs are kept longer.
     pub(crate) history_until: Timestamp,
+    /// The attribute that had customers' time zones at the last visit. It stays with the history.
+    pub(crate) zone_attribute: Option<NameHash>,
     /// The visitor's opt-outs, stored here to save memory while the profile has no interaction history.
     pub(crate) opt_outs: Box<[OptOut]>,
 }

@@ -329,7 +329,13 @@ fn a_full_dictionary_leaves_further_texts_in_their_profiles_also_after_a_move() 
 fn a_table_does_not_pass_a_quota_and_its_rows_can_be_written_again_when_the_quota_is_full() {
     let rows = ["ann", "bob", "cy"].map(|customer| repeating(customer, "a long and repeated text"));
     let try_within = |state: &ShardState, op: ShardOp, quotas: &Quotas| {
-        let allowance = Allowance { quotas, slots: SLOTS, pressure: Pressure::default(), outcome_seconds: 86_400 };
+        let allowance = Allowance {
+            quotas,
+            slots: SLOTS,
+            pressure: Pressure::default(),
+            outcome_seconds: 86_400,
+            zone_attribute: None,
+        };
         let mut overlay = Overlay::new();
         let trial = overlay.try_within(state, POSITION, &mut command(op), allowance);
         overlay.accept(state, trial).1
