@@ -286,14 +286,17 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant, delayed: &Noti
                 refused.push((report, error));
             }
             Err(error) => {
-                is_settled &= !error.retryable();
+                // Other errors can name a customer, so the page is only told to try again.
+                let is_refusal = matches!(error, Error::ProfileFull | Error::QuotaExceeded(_) | Error::Invalid(_));
+                let is_final = is_refusal && !error.retryable();
+                is_settled &= is_final;
                 app.site_meters.lost.add(1);
                 let tenant = &report.request.tenant;
                 if app.site_rates.take(("lost", &tenant.0), Rate::new(1, Duration::from_secs(60)), true).is_some() {
                     let error = for_operator(&error);
                     tracing::warn!(%tenant, %error, "outcomes from a site could not be stored and are lost");
                 }
-                if !error.retryable() {
+                if is_final {
                     refused.push((report, error));
                 }
             }
