@@ -224,7 +224,8 @@ impl Inputs {
     fn is_too_full(&self, decision: &Decision, trust: Trust) -> bool {
         let quotas = self.view.catalog.quotas();
         let reader = self.overlay.view(&self.state);
-        let allowance = Allowance::new(&self.view.catalog, None, self.state.share().quota_slots(), Pressure::None);
+        let slots = self.state.share().quota_slots();
+        let allowance = Allowance::new(&self.view.catalog, None, 0, slots, Pressure::None);
         let room = allowance.check_room_for_impression(reader, &self.profile_id(), trust, self.at.now);
         let has_offer = decision.propositions.iter().any(|chosen| chosen.kind != PropositionKind::Fallback);
         if has_offer && room == Err(Refusal::ProfileFull) {

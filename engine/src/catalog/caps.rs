@@ -7,8 +7,7 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{CapKey, OfferKey, PlacementKey};
 use crate::model::offer::{Budget, Cap, CapPer, CapScope, CapWindow, CountOn, Enforcement, Offer, Pacing};
 use crate::model::placement::Placement;
-use crate::primitives::counting::rolling_length;
-use crate::time::{DAY_MS, HOUR_MS};
+use crate::primitives::counting::longest_window_ms;
 
 /// The place on the offer where a cap is defined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -70,16 +69,8 @@ impl CapDefinition {
     /// Returns true if a profile's history records every event that this cap counts. The history has no decisions, no
     /// placements of outcomes, and after `history_ms` only totals of impressions.
     pub(crate) fn is_covered_by_history(&self, history_ms: i64) -> bool {
-        // A change of the clocks adds an hour to a calendar period.
-        let longest_ms = rolling_length(self.per, self.window).unwrap_or(match self.per {
-            CapPer::Day => DAY_MS + HOUR_MS,
-            CapPer::Week => 7 * DAY_MS + HOUR_MS,
-            CapPer::Month => 31 * DAY_MS + HOUR_MS,
-            CapPer::Lifetime | CapPer::Hours(_) => 0,
-        });
-
         self.scope == CapScope::Profile
-            && longest_ms <= history_ms
+            && longest_window_ms(self.per, self.window) <= history_ms
             && match self.count_on {
                 CountOn::Decision => false,
                 CountOn::Impression => self.per != CapPer::Lifetime || self.placement.is_none(),

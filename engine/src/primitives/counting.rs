@@ -46,6 +46,26 @@ pub fn rolling_length(per: CapPer, window: CapWindow) -> Option<i64> {
     (window == CapWindow::Rolling).then(|| rolling_ms(period))
 }
 
+/// Returns the longest that a cap's window can be, in milliseconds; 0 for a lifetime.
+pub(crate) fn longest_window_ms(per: CapPer, window: CapWindow) -> i64 {
+    rolling_length(per, window).unwrap_or(match per {
+        CapPer::Day => longest_period_ms(Period::Day),
+        CapPer::Week => longest_period_ms(Period::Week),
+        CapPer::Month => longest_period_ms(Period::Month),
+        CapPer::Lifetime | CapPer::Hours(_) => 0,
+    })
+}
+
+/// Returns the longest that a calendar period can be, in milliseconds. A change of the clocks adds an hour.
+pub(crate) fn longest_period_ms(period: Period) -> i64 {
+    let days = match period {
+        Period::Day => 1,
+        Period::Week => 7,
+        Period::Month => 31,
+    };
+    days * DAY_MS + HOUR_MS
+}
+
 /// Converts days of 24 hours to milliseconds, rounding and saturating.
 pub fn days_ms(days: f64) -> i64 {
     libm::round(days * DAY_MS as f64) as i64

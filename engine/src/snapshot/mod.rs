@@ -18,10 +18,11 @@ use crate::catalog::{ReferenceRow, TenantCatalog};
 use crate::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, ModelKey, OfferKey, PlacementKey, Revision, SchemaKey, TenantId,
 };
+use crate::limits::RESERVATION_SECONDS_MAX;
 use crate::model::Entity;
 use crate::model::offer::{CapScope, Offer};
 use crate::profile::state::view::{Instant, Subject};
-use crate::time::Timestamp;
+use crate::time::{DAY_MS, SECOND_MS, Timestamp};
 
 mod binding;
 pub mod bitset;
@@ -102,6 +103,9 @@ pub struct Snapshot {
     pub(crate) code_lists: Arc<BTreeMap<CapKey, Arc<CodeList>>>,
     /// The base block, followed by the delta block if there is one.
     pub(crate) parts: Vec<Part>,
+    /// The longest time after a decision for which it can keep a window of a profile cap, strict policy or experiment
+    /// open, in milliseconds. Lifetimes do not count. A cap that was removed counts until the next full compilation.
+    pub longest_window_ms: i64,
     compiled: Arc<Compiled>,
 }
 
@@ -174,10 +178,12 @@ impl Snapshot {
             names: Arc::new(names),
             policies,
             parts: vec![Part::new(Arc::new(base), 0)],
+            longest_window_ms: 0,
             compiled: Arc::new(compiled),
             shared: Arc::new(shared),
         };
         snapshot.compile_masks(catalog, before);
+        snapshot.note_longest_window();
         snapshot
     }
 
@@ -268,6 +274,19 @@ impl Snapshot {
     /// Returns true if an offer has a paced cap, or had one since the last full compilation. O(1).
     pub fn has_paced_caps(&self) -> bool {
         self.parts.iter().any(|part| part.block.has_paced_caps)
+    }
+
+    /// Computes [`Snapshot::longest_window_ms`]. O(flows + policies).
+    fn note_longest_window(&mut self) {
+        let of_caps = self.parts.iter().map(|part| part.block.longest_window_ms);
+        let of_policies = self.policies.iter().filter_map(Policy::longest_window_ms);
+        // These windows open with the impression, which is expected while its reservation lasts.
+        let counting_ms =
+            of_caps.chain(of_policies).max().unwrap_or(0) + i64::from(RESERVATION_SECONDS_MAX) * SECOND_MS;
+
+        let experiments = self.shared.flows.iter().flat_map(|flow| &flow.experiment).chain(&self.shared.global_holdout);
+        let of_experiments = experiments.map(|experiment| i64::from(experiment.window_days) * DAY_MS);
+        self.longest_window_ms = of_experiments.fold(counting_ms, i64::max);
     }
 
     /// Returns an offer's current category.

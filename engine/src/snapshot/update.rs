@@ -81,6 +81,7 @@ impl Snapshot {
             next.names = Arc::new(names);
         }
         next.compile_masks(catalog, Some(self));
+        next.note_longest_window();
         next
     }
 

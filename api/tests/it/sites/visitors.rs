@@ -217,6 +217,79 @@ async fn experiment_results_are_the_same_with_and_without_eviction_and_expiry() 
     assert_eq!(results[1..], [4, 0, 0].map(|visitors| (visitors, results[0].1.clone())));
 }
 
+/// Returns a shop that holds out half of its visitors, with an outcome window of 7 days.
+async fn open_with_holdout(bike_caps: Value, window_days: u32) -> Shop {
+    let shop = open(bike_caps, json!({"visitorIdleSeconds": 86_400})).await;
+    let settings = json!({"outcomeWindowDays": 7, "globalHoldout": {"percent": 50, "windowDays": window_days}});
+    shop.node.ok("PUT", "/api/v1/settings?wait=all", &settings.to_string()).await;
+    shop
+}
+
+/// Lets the same 20 visitors come, and returns the sizes of the treated and the held-out arm.
+async fn arms_after_visits(shop: &Shop) -> [u64; 2] {
+    for number in 0..20 {
+        visit(shop, number).await;
+    }
+    let results = shop.node.ok("GET", "/api/v1/experiments/global-holdout/results", "").await;
+    ["treatment", "control"].map(|arm| results["arms"][arm]["customers"].as_u64().unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_cap_or_policy_lets_a_returning_visitor_enroll_again_in_both_arms_or_in_neither() {
+    let monthly = json!([{"scope": "profile", "limit": 100, "per": "month", "window": "rolling"}]);
+    let cooldown = json!({"name": "Pause", "ruleType": "cooldown", "status": "active",
+        "config": {"cooldownHours": 720, "enforcement": "strict"}});
+
+    for (caps, policy, days_away, arms) in [
+        (json!([]), None, 10, [20, 20]),
+        (monthly.clone(), None, 10, [10, 10]),
+        (monthly, None, 40, [20, 20]),
+        (json!([]), Some(&cooldown), 10, [10, 10]),
+        (json!([]), Some(&cooldown), 40, [20, 20]),
+    ] {
+        let shop = open_with_holdout(caps.clone(), 7).await;
+        if let Some(policy) = policy {
+            shop.node.ok("POST", "/api/v1/contact-policies?wait=all", &policy.to_string()).await;
+        }
+        assert_eq!(arms_after_visits(&shop).await, [10, 10]);
+
+        pass_days(&shop, days_away).await;
+        assert_eq!(arms_after_visits(&shop).await, arms, "{caps} {policy:?} after {days_away} days");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_further_offer_does_not_keep_a_treated_visitor_enrolled_longer() {
+    let shop = open_with_holdout(json!([{"scope": "profile", "limit": 1}]), 30).await;
+    // At the second visit, the cap leads treated visitors to another offer, which opens a window of its own.
+    for days_away in [20, 20, 40] {
+        assert_eq!(arms_after_visits(&shop).await, [10, 10]);
+        pass_days(&shop, days_away).await;
+    }
+    assert_eq!(arms_after_visits(&shop).await, [20, 20]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_impression_does_not_keep_a_treated_visitor_enrolled_longer() {
+    let shop = open_with_holdout(json!([]), 7).await;
+    let mut impressions = Vec::new();
+    for number in 0..20 {
+        let customer = format!("visitor:web:{number}");
+        let answer = shop.node.ok("POST", "/api/v1/recommend", &json!({"customerId": customer}).to_string()).await;
+        let impression = json!({"customerId": customer, "recommendationId": answer["recommendationId"], "rank": 1,
+            "outcome": "impression", "idempotencyKey": "late"});
+        impressions.extend((answer["count"] != 0).then_some(impression));
+    }
+    assert_eq!(impressions.len(), 10);
+
+    pass_days(&shop, 3).await;
+    for impression in impressions {
+        shop.node.ok("POST", "/api/v1/respond", &impression.to_string()).await;
+    }
+    pass_days(&shop, 5).await;
+    assert_eq!(arms_after_visits(&shop).await, [20, 20]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_opt_out_outlasts_eviction_and_an_alias_until_400_days_after_the_last_visit() {
     let shop = open(json!([]), json!({"visitors": 8})).await;

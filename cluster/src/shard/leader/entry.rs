@@ -149,7 +149,7 @@ impl ShardLeader {
     pub(in crate::shard) fn allowance<'a>(&self, view: &'a TenantView) -> Allowance<'a> {
         let slots = self.state.share().quota_slots();
         let pressure = self.context.memory.pressure();
-        Allowance::new(&view.catalog, view.snapshot.zone_attribute(), slots, pressure)
+        Allowance::new(&view.catalog, view.snapshot.zone_attribute(), view.snapshot.longest_window_ms, slots, pressure)
     }
 
     /// Returns true if an anonymous call could be an undetected replay, and so must not count as evidence for learning.

@@ -179,16 +179,30 @@ pub struct Allowance<'a> {
     pub pressure: Pressure,
     /// The tenant's outcome window in seconds.
     pub outcome_seconds: u32,
+    /// The longest window of the tenant's profile caps, strict contact policies and experiments, in seconds.
+    pub window_seconds: u32,
     /// The tenant's `customerTimeZoneAttribute`.
     pub zone_attribute: Option<NameHash>,
 }
 
 impl<'a> Allowance<'a> {
     /// Returns the limits of a tenant in a shard that holds this many `slots`.
-    pub fn new(catalog: &'a TenantCatalog, zone_attribute: Option<&str>, slots: u16, pressure: Pressure) -> Self {
-        let outcome_seconds = u32::try_from(catalog.outcome_window_ms() / SECOND_MS).unwrap_or(u32::MAX);
-        let zone_attribute = zone_attribute.map(NameHash::of);
-        Allowance { quotas: catalog.quotas(), slots, pressure, outcome_seconds, zone_attribute }
+    pub fn new(
+        catalog: &'a TenantCatalog,
+        zone_attribute: Option<&str>,
+        longest_window_ms: i64,
+        slots: u16,
+        pressure: Pressure,
+    ) -> Self {
+        let seconds = |ms: i64| u32::try_from(ms / SECOND_MS).unwrap_or(u32::MAX);
+        Allowance {
+            quotas: catalog.quotas(),
+            slots,
+            pressure,
+            outcome_seconds: seconds(catalog.outcome_window_ms()),
+            window_seconds: seconds(longest_window_ms),
+            zone_attribute: zone_attribute.map(NameHash::of),
+        }
     }
 
     /// Refuses writes that add to a full table, and returns the visitors and keys to evict, if any. With an API key,

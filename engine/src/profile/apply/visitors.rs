@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CustomerId, Symbol, TenantId};
 use crate::limits::{VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
 use crate::primitives::counting::Window;
@@ -238,6 +239,12 @@ fn windows_end(op: &ShardOp, now: Timestamp) -> Option<Timestamp> {
     ends.max()
 }
 
+/// Returns the time of the decision whose impression `op` reports.
+fn impression_decided_at(op: &ShardOp) -> Option<Timestamp> {
+    let ShardOp::Respond(respond) = op else { return None };
+    respond.decided_at.filter(|_| respond.outcome == IMPRESSION)
+}
+
 impl<L: StateReader> Draft<'_, L> {
     /// Records a visit at `now` in the profile that `op` has written, or turns a visitor into a customer.
     pub(crate) fn note_visit(&mut self, op: &ShardOp, caller: &Caller, now: Timestamp) {
@@ -261,12 +268,21 @@ impl<L: StateReader> Draft<'_, L> {
             return;
         }
 
-        let idle = now.plus_ms(i64::from(caller.idle_seconds) * SECOND_MS);
+        // Only a treated visitor opens windows and has impressions. If those kept its history longer, a returning
+        // visitor would enroll again only if it was held out.
+        let is_enrolled = profile.experiments().is_some_and(|experiments| !experiments.participations().is_empty());
+        let (visited_at, kept_seconds) = if is_enrolled {
+            (impression_decided_at(op).unwrap_or(now), caller.outcome_seconds.max(caller.window_seconds))
+        } else {
+            (now, caller.outcome_seconds)
+        };
+
+        let idle = visited_at.plus_ms(i64::from(caller.idle_seconds) * SECOND_MS);
         let until = earlier.as_ref().and_then(|earlier| earlier.until).map_or(idle, |until| until.max(idle));
 
-        let answerable = now.plus_ms(i64::from(caller.outcome_seconds) * SECOND_MS);
+        let kept_until = visited_at.plus_ms(i64::from(kept_seconds) * SECOND_MS);
         let others = earlier.as_ref().map(|earlier| earlier.history_until).into_iter().chain(windows_end(op, now));
-        let history_until = others.fold(until.max(answerable), Timestamp::max);
+        let history_until = others.fold(until.max(kept_until), Timestamp::max);
 
         let zone_attribute = caller.zone_attribute.or(earlier.and_then(|earlier| earlier.zone_attribute));
         let visitor =

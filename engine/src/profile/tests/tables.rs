@@ -334,6 +334,7 @@ fn a_table_does_not_pass_a_quota_and_its_rows_can_be_written_again_when_the_quot
             slots: SLOTS,
             pressure: Pressure::default(),
             outcome_seconds: 86_400,
+            window_seconds: 0,
             zone_attribute: None,
         };
         let mut overlay = Overlay::new();

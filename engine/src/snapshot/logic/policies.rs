@@ -11,7 +11,7 @@ use crate::keys::{OfferKey, OutcomeKey, PolicyKey};
 use crate::model::offer::{CapWindow, Enforcement};
 use crate::model::policy::{ContactPolicy, OutcomeAction, PolicyConfig, TotalPeriod};
 use crate::model::{Entity, Status};
-use crate::primitives::counting::{Window, days_ms, hours_ms, rolling_ms};
+use crate::primitives::counting::{Window, days_ms, hours_ms, longest_period_ms, rolling_ms};
 use crate::primitives::schedule::LocalHours;
 use crate::profile::state::view::Instant;
 use crate::snapshot::slots::Names;
@@ -171,6 +171,17 @@ impl Policy {
             check,
             scopes: Scopes { restricts, ..Scopes::new(catalog, names, &policy.body.all_scopes()) },
         })
+    }
+
+    /// Returns the length of a strict policy's longest window in milliseconds; `None` for a lifetime or a soft policy.
+    pub(crate) fn longest_window_ms(&self) -> Option<i64> {
+        let (PolicyCheck::Impressions(counting), true) = (&self.check, self.strict) else { return None };
+        let lengths = counting.limits.iter().filter_map(|limit| match limit.window {
+            WindowKind::Lifetime => None,
+            WindowKind::Calendar(period) => Some(longest_period_ms(period)),
+            WindowKind::Rolling(ms) => Some(ms),
+        });
+        lengths.max()
     }
 }
 

@@ -344,6 +344,8 @@ pub struct OfferBlock {
     pub(crate) global_caps: Option<Arc<Bits>>,
     /// True if any cap is paced.
     pub(crate) has_paced_caps: bool,
+    /// The length of the longest window of a profile cap, in milliseconds. Lifetimes do not count.
+    pub(crate) longest_window_ms: i64,
     /// The fatigue half-life, in milliseconds, and fatigue strength of each offer.
     pub(crate) fatigue: Arc<[(f64, f64)]>,
     /// The precomputed score terms of the offers under each scoring plan (a flow's scoring weights for a channel), by

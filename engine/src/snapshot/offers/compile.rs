@@ -18,6 +18,7 @@ use crate::model::creative::Creative;
 use crate::model::creative::template;
 use crate::model::offer::{CapScope, CountOn, Enforcement, Offer, OfferKind, Pacing};
 use crate::model::{Entity, Status};
+use crate::primitives::counting::longest_window_ms;
 use crate::primitives::score::Personal;
 use crate::profile::command::CountEvent;
 use crate::snapshot::bitset::{Bits, Members, put};
@@ -62,6 +63,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
     let rules_of = rules_of.arrange(&order);
     let eligibility = facts.eligibility.arrange(&order);
     let recency = recency(len, &eligibility, &rules, &rules_of);
+    let profile_caps = caps.items().iter().filter(|cap| cap.scope == CapScope::Profile);
 
     let mut block = OfferBlock {
         len,
@@ -109,6 +111,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         cap_of: places(&caps, |cap: &CapPlan| (cap.scope == CapScope::Profile).then_some(cap.cap)),
         has_backfills: caps.items().iter().any(|cap| cap.is_backfilled),
         has_paced_caps: caps.items().iter().any(|cap| cap.paced),
+        longest_window_ms: profile_caps.map(|cap| longest_window_ms(cap.per, cap.window)).max().unwrap_or(0),
         closed: capped(|cap| cap.scope == CapScope::Profile && cap.limit == 0).collect(),
         global_caps: Bits::of(len, capped(|cap| cap.scope == CapScope::Global)).if_any().map(Arc::new),
         caps,
