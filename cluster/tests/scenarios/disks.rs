@@ -32,6 +32,7 @@ use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::LOG_FULL_PROBE_MS;
 use crate::types::shard_command::Command as ShardEntry;
+use crate::types::shard_command::LoggedCommand;
 use crate::types::timing::Timing;
 
 async fn try_node(disk: &Arc<MemoryDisk>, name: &str) -> Result<Handle, StartError> {
@@ -278,7 +279,7 @@ pub(super) async fn put(propose: &ProposeShard, number: usize) {
         ShardOp::PutProfile(PutProfile { tenant: tenant(), customer: customer(number), attributes, segments: None });
     let leader: Leader = propose.leader().borrow().expect("it leads");
     let command = ShardCommand { now: Timestamp(NOON), leader, revision: Revision(0), op, caller: Default::default() };
-    let proposed = propose.propose(vec![Arc::new(command)], leader).await;
+    let proposed = propose.propose(vec![LoggedCommand::new(command)], leader).await;
     assert!(matches!(proposed, Proposed::Applied(_)), "{proposed:?}");
 }
 

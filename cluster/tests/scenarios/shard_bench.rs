@@ -7,7 +7,7 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::catalog::{self, Op};
 use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey, ShardId};
 use proffer_engine::profile::apply::Outcome;
-use proffer_engine::profile::command::{Leader, Position, PutProfile, ShardCommand, ShardOp};
+use proffer_engine::profile::command::{Leader, Position, PutProfile, ShardOp};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
@@ -266,8 +266,7 @@ pub(super) fn put<const N: usize>(number: usize, attributes: [(&str, Value); N])
 }
 
 pub(super) fn op_of(command: &Command) -> &ShardOp {
-    let ShardCommand { op, .. } = &**command;
-    op
+    &command.op
 }
 
 pub(super) fn capped() -> Bench {

@@ -23,7 +23,7 @@ use crate::ports::propose::{
 use crate::ports::testing::{InlineOffload, RecordedFatal, SeededEntropy};
 use crate::storage::log::{Log, LogOptions, LogPorts};
 use crate::storage::snapshots::Snapshots;
-use crate::types::shard_command::Command;
+use crate::types::shard_command::{Command, LoggedCommand};
 use crate::types::timing::Timing;
 
 /// A state machine that keeps the marks of the commands it was given.
@@ -46,8 +46,7 @@ impl Machine<Command, Outcome> for Marks {
         Box::pin(async move {
             let mut applied = self.applied.lock().unwrap();
             for command in &commands {
-                let ShardCommand { now, .. } = &**command;
-                applied.push((position.index, now.0));
+                applied.push((position.index, command.now.0));
             }
             Ok(vec![Outcome::Done; commands.len()])
         })
@@ -89,7 +88,7 @@ pub(super) fn decode(pieces: &[Vec<u8>]) -> Vec<(u64, i64)> {
 pub(super) fn marked(mark: i64, leader: Leader) -> Command {
     let now = Timestamp(mark);
     let revision = Revision(0);
-    Arc::new(ShardCommand { now, leader, revision, op: ShardOp::Tick, caller: Default::default() })
+    LoggedCommand::new(ShardCommand { now, leader, revision, op: ShardOp::Tick, caller: Default::default() })
 }
 
 /// Carries messages to the replicas of this process, unless the way is cut.

@@ -28,7 +28,7 @@ use crate::types::limits::{
     ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, EVIDENCE_TRIM_PAUSE, PROPOSE_TRIES, RETRY_AFTER_BUSY_MS,
 };
 use crate::types::metrics::Stage;
-use crate::types::shard_command::Command;
+use crate::types::shard_command::{Command, LoggedCommand};
 
 /// A shard command that is queued for the log or awaits its commit.
 pub(super) struct Proposal {
@@ -74,7 +74,7 @@ impl Proposal {
 }
 
 /// Resets a call for another attempt. A write gets its operation back from `command`.
-fn rewind(mut pending: Box<Pending>, command: &Command) -> Box<Pending> {
+fn rewind(mut pending: Box<Pending>, command: &ShardCommand) -> Box<Pending> {
     if let ShardRequest::Write { ops, .. } = &mut pending.request {
         ops.push(command.op.clone());
     }
@@ -102,10 +102,7 @@ impl ShardLeader {
         }
 
         let started = Instant::now();
-        let ran = self.apply_speculatively(&mut command, leader);
-        let command = Arc::new(command);
-
-        match ran {
+        match self.apply_speculatively(&mut command, leader) {
             Err(error) => self.answer(pending, Err(error)),
             Ok(Speculation::TooLarge) => self.reconsider(rewind(pending, &command), Refusal::ProfileTooLarge),
             Ok(Speculation::LacksUnits) => self.await_grant(rewind(pending, &command), &command.op, leader),
@@ -119,6 +116,7 @@ impl ShardLeader {
                 }
                 pending.time(Stage::Commit);
                 let pending = Some(pending);
+                let command = LoggedCommand::new(command);
                 let bytes = codec::encoded_len(&*command) + ENTRY_OVERHEAD_BYTES;
                 self.queued_bytes += bytes;
                 self.queued.push_back(Proposal { command, pending, sequence, expected, urgent, bytes, joined: false });
@@ -342,8 +340,8 @@ impl ShardLeader {
     }
 
     /// Answers a call whose command has been applied, or retries the call if the outcome requires it.
-    fn finish(&mut self, pending: Option<Box<Pending>>, command: &Command, outcome: Outcome) {
-        let ShardCommand { caller, .. } = &**command;
+    fn finish(&mut self, pending: Option<Box<Pending>>, command: &ShardCommand, outcome: Outcome) {
+        let ShardCommand { caller, .. } = command;
         if let Some(evictions) = caller.evictions.as_ref().filter(|_| !matches!(outcome, Outcome::Refused(_))) {
             self.effects.push(Effect::Evicted(evictions.visitors.len()));
         }
