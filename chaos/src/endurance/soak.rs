@@ -114,9 +114,12 @@ async fn back_office(caller: Caller, second: u64, customers: u64) -> anyhow::Res
     let id = format!("passing{second}");
     caller.post("offers", json!({"id": id, "name": id, "status": "active", "priority": 1, "tags": [id]})).await?;
     send(caller.request(Method::DELETE, &format!("offers/{id}"))).await?;
-    let note = "x".repeat(3_500);
-    let line =
-        |number| format!(r#"{{"customerId":"i{}","attributes":{{"note":"{note}{second}"}}}}"#, number % customers);
+    let line = |number| {
+        // The note is random, because the log would compress any other.
+        let mut dice = fastrand::Rng::with_seed(number);
+        let note: String = std::iter::repeat_with(|| dice.alphanumeric()).take(3_500).collect();
+        format!(r#"{{"customerId":"i{}","attributes":{{"note":"{note}"}}}}"#, number % customers)
+    };
     let lines: Vec<_> = (second * IMPORT_LINES..(second + 1) * IMPORT_LINES).map(line).collect();
     send(caller.request(Method::POST, "import/profiles").body(lines.join("\n"))).await.map(drop)
 }

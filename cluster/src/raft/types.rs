@@ -12,10 +12,8 @@ use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{Leader, Position};
 
 use crate::catalog::command::{Command as MetaEntry, MetaOutcome};
+use crate::storage::compression::{compress, decompress};
 use crate::types::shard_command::Command as ShardEntry;
-
-/// The room that an encoded decision with a few propositions needs, in bytes.
-const USUAL_COMMAND_BYTES: usize = 512;
 
 openraft::declare_raft_types!(
     /// The types that openraft uses. Entries are [`Proposal`]s, and a leader is a term and a replica, as in [`Leader`].
@@ -88,19 +86,14 @@ impl Commands {
     pub(super) fn encode(&self) -> Vec<u8> {
         match self {
             Commands::Meta(commands) => codec::encode(commands),
-            Commands::Shard(commands) => {
-                // A guess is cheaper than measuring the commands first.
-                let mut bytes = Vec::with_capacity(commands.len() * USUAL_COMMAND_BYTES);
-                codec::encode_onto(commands, &mut bytes);
-                bytes
-            }
+            Commands::Shard(commands) => compress(&codec::encode(commands)),
         }
     }
 
     pub(super) fn decode(kind: Kind, bytes: &[u8]) -> Result<Self, DecodeError> {
         match kind {
             Kind::Meta => codec::decode("meta commands", bytes).map(Commands::Meta),
-            Kind::Shard => codec::decode("shard commands", bytes).map(Commands::Shard),
+            Kind::Shard => codec::decode("shard commands", &decompress(bytes)?).map(Commands::Shard),
         }
     }
 }

@@ -35,7 +35,7 @@ pub const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 2;
 /// as many small writes to one large profile.
 pub const REPLAY_TIME_MAX: Duration = Duration::from_secs(2);
 /// Replay time that a large group tolerates for each byte of its snapshot, in nanoseconds. Writing that byte takes a fraction of it.
-pub const REPLAY_NS_PER_SNAPSHOT_BYTE: u64 = 100;
+pub const REPLAY_NS_PER_SNAPSHOT_BYTE: u64 = 40;
 /// The same for a quiet group, which has time for a snapshot.
 pub const QUIET_REPLAY_NS_PER_SNAPSHOT_BYTE: u64 = 10;
 /// A group is quiet if its commands took less than this between two checks for due snapshots.
@@ -107,7 +107,7 @@ pub const BULK_TURN: Duration = Duration::from_millis(20);
 pub const BATCH_REQUESTS_MAX: usize = 16;
 /// Number of times that a shard's actor lets ready tasks run before it closes a log entry.
 pub const GATHER_ROUNDS: usize = 8;
-/// Maximum size of a log entry that a leader builds from waiting commands.
+/// Maximum size of a log entry that a leader builds from waiting commands, before it is compressed.
 pub const ENTRY_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of commands in one log entry.
 pub const ENTRY_COMMANDS_MAX: usize = 4_096;
@@ -322,9 +322,9 @@ pub const EXPORTED_TRACE_BYTES_MAX: usize = 3 * 1024 * 1024;
 pub const QUEUED_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 /// Delay before a call that needs a newer catalog checks again, in milliseconds.
 pub const BEHIND_MS: u64 = 5;
-/// Size of a replica's cache of decoded log entries. Entries that are not durable yet stay cached beyond this size.
+/// Size of a replica's cache of log entries, as they are stored. Entries that are not durable yet stay cached beyond this size.
 pub const RECENT_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum bytes of log entries in one message to a follower. A single larger entry is still sent.
+/// Maximum bytes of log entries in one message to a follower, as they are stored. A single larger entry is still sent.
 pub const APPEND_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of log entries in one message to a follower.
 pub const APPEND_ENTRIES_MAX: usize = 300;

@@ -68,6 +68,7 @@ async fn an_erased_customer_leaves_the_disk_of_a_quiet_node() {
     for customer in ["forget-me", "ben"] {
         add(&node, customer).await.unwrap();
     }
+    assert!(is_in(".log"), "a compressed entry would hide the customer from this test");
     eventually("a snapshot holds the customer", async || is_in(".snap")).await;
     erase(&node, "forget-me").await;
     eventually("no file holds the customer", async || !is_in("")).await;

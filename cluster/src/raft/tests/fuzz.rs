@@ -9,6 +9,7 @@ use crate::fuzz::{read_beginnings, reads};
 use crate::raft::stored::{Head, decode_entry, decode_meta, encode_entry, encode_meta};
 use crate::raft::types::{Commands, Kind};
 use crate::raft::wire::{Append, RaftAnswer, RaftMessage};
+use crate::storage::compression::compress;
 
 proffer_fuzz::targets!(messages, damaged_appends, stored);
 
@@ -83,7 +84,8 @@ fn stored(bytes: &[u8]) {
             if let Ok(meta) = decode_meta(bytes) {
                 assert_eq!(decode_meta(&encode_meta(&meta)).expect("what is written is read"), meta);
             }
-            for kind in [Kind::Meta, Kind::Shard] {
+            // Few inputs would begin with the mark of an uncompressed entry.
+            for (kind, bytes) in [(Kind::Meta, bytes), (Kind::Shard, bytes), (Kind::Shard, &compress(bytes))] {
                 if let Ok(commands) = Commands::decode(kind, bytes) {
                     assert!(Commands::decode(kind, &commands.encode()).is_ok());
                 }

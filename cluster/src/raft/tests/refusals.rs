@@ -15,8 +15,8 @@ fn at(index: u64) -> LogId {
 async fn an_entry_that_cannot_be_read_ends_its_replica_and_that_is_said() {
     let marks = Marks::default();
     let (_, mut machine, _) = build(&marks).await;
-    // One command, of a version that is not known here.
-    let unknown = Entry { log_id: at(1), payload: Payload::Normal(Proposal::received(&[1, 77])) };
+    // One uncompressed command, of a version that is not known here.
+    let unknown = Entry { log_id: at(1), payload: Payload::Normal(Proposal::received(&[0, 1, 77])) };
     let after = Entry { log_id: at(2), payload: Payload::Blank };
     let entries = futures_util::stream::iter([unknown, after].map(|entry| Ok((entry, None))));
     let error = machine.apply(entries).await.unwrap_err().to_string();
