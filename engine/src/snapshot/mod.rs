@@ -280,9 +280,10 @@ impl Snapshot {
     fn note_longest_window(&mut self) {
         let of_caps = self.parts.iter().map(|part| part.block.longest_window_ms);
         let of_policies = self.policies.iter().filter_map(Policy::longest_window_ms);
-        // These windows open with the impression, which is expected while its reservation lasts.
-        let counting_ms =
-            of_caps.chain(of_policies).max().unwrap_or(0) + i64::from(RESERVATION_SECONDS_MAX) * SECOND_MS;
+        // These windows open with an outcome, which may come at the end of the outcome window or of its reservation.
+        let delay_ms = self.shared.outcome_window_ms.max(i64::from(RESERVATION_SECONDS_MAX) * SECOND_MS);
+        let longest_ms = of_caps.chain(of_policies).max().filter(|ms| *ms > 0);
+        let counting_ms = longest_ms.map_or(0, |ms| ms + delay_ms);
 
         let experiments = self.shared.flows.iter().flat_map(|flow| &flow.experiment).chain(&self.shared.global_holdout);
         let of_experiments = experiments.map(|experiment| i64::from(experiment.window_days) * DAY_MS);

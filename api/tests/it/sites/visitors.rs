@@ -270,24 +270,50 @@ async fn a_further_offer_does_not_keep_a_treated_visitor_enrolled_longer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_impression_does_not_keep_a_treated_visitor_enrolled_longer() {
-    let shop = open_with_holdout(json!([]), 7).await;
-    let mut impressions = Vec::new();
-    for number in 0..20 {
-        let customer = format!("visitor:web:{number}");
-        let answer = shop.node.ok("POST", "/api/v1/recommend", &json!({"customerId": customer}).to_string()).await;
-        let impression = json!({"customerId": customer, "recommendationId": answer["recommendationId"], "rank": 1,
-            "outcome": "impression", "idempotencyKey": "late"});
-        impressions.extend((answer["count"] != 0).then_some(impression));
-    }
-    assert_eq!(impressions.len(), 10);
+async fn a_late_impression_or_click_does_not_keep_a_treated_visitor_enrolled_longer() {
+    let weekly = json!([{"scope": "profile", "limit": 100, "per": "week", "window": "rolling"}]);
+    for (caps, outcome, names_decision, days_away, arms) in [
+        (json!([]), "impression", true, 3, [20, 20]),
+        (json!([]), "click", true, 3, [20, 20]),
+        (json!([]), "click", false, 3, [20, 20]),
+        (weekly.clone(), "impression", true, 5, [10, 10]),
+        (weekly, "impression", true, 10, [20, 20]),
+    ] {
+        let shop = open_with_holdout(caps, 7).await;
+        let mut reports = Vec::new();
+        for number in 0..20 {
+            let customer = format!("visitor:web:{number}");
+            let answer = shop.node.ok("POST", "/api/v1/recommend", &json!({"customerId": customer}).to_string()).await;
+            let mut report =
+                json!({"customerId": customer, "offerId": "Bike", "outcome": outcome, "idempotencyKey": "late"});
+            if names_decision {
+                report["recommendationId"] = answer["recommendationId"].clone();
+            }
+            reports.extend((answer["count"] != 0).then_some(report));
+        }
+        assert_eq!(reports.len(), 10);
 
-    pass_days(&shop, 3).await;
-    for impression in impressions {
-        shop.node.ok("POST", "/api/v1/respond", &impression.to_string()).await;
+        pass_days(&shop, 5).await;
+        for report in reports {
+            shop.node.ok("POST", "/api/v1/respond", &report.to_string()).await;
+        }
+        pass_days(&shop, days_away).await;
+        assert_eq!(arms_after_visits(&shop).await, arms, "{outcome} {names_decision} after {days_away} days");
     }
-    pass_days(&shop, 5).await;
-    assert_eq!(arms_after_visits(&shop).await, [20, 20]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn buyers_stay_enrolled_equally_long_with_and_without_an_order_id() {
+    let shop = open_with_holdout(json!([]), 7).await;
+    for number in 0..20 {
+        let is_treated = !visit(&shop, number).await.is_null();
+        let purchase = json!({"customerId": format!("visitor:web:{number}"), "offerId": "Bike", "outcome": "conversion",
+            "orderId": is_treated.then_some("1"), "idempotencyKey": "k"});
+        shop.node.ok("POST", "/api/v1/respond", &purchase.to_string()).await;
+    }
+
+    pass_days(&shop, 40).await;
+    assert_eq!(arms_after_visits(&shop).await, [10, 10]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -205,6 +205,13 @@ impl<'a> Allowance<'a> {
         }
     }
 
+    /// Returns how long `op` keeps the history of a visitor in an experiment, in seconds. A conversion keeps it as long
+    /// as an order does, because only treated buyers have the order of a redemption.
+    pub(crate) fn enrollment_seconds(&self, op: &ShardOp) -> u32 {
+        let of_order = if op.is_conversion() { self.quotas.history_seconds } else { 0 };
+        self.window_seconds.max(of_order)
+    }
+
     /// Refuses writes that add to a full table, and returns the visitors and keys to evict, if any. With an API key,
     /// the write that fills a table succeeds, unless it adds names. O(1) for a call with an API key about a customer,
     /// while no table is full.

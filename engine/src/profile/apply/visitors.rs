@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::catalog::outcomes::IMPRESSION;
+use crate::catalog::outcomes::CONVERSION;
 use crate::keys::{CustomerId, Symbol, TenantId};
 use crate::limits::{VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
 use crate::primitives::counting::Window;
@@ -239,10 +239,17 @@ fn windows_end(op: &ShardOp, now: Timestamp) -> Option<Timestamp> {
     ends.max()
 }
 
-/// Returns the time of the decision whose impression `op` reports.
-fn impression_decided_at(op: &ShardOp) -> Option<Timestamp> {
-    let ShardOp::Respond(respond) = op else { return None };
-    respond.decided_at.filter(|_| respond.outcome == IMPRESSION)
+impl ShardOp {
+    /// Returns true if the command reports a conversion, which both arms of an experiment can have.
+    pub(crate) fn is_conversion(&self) -> bool {
+        matches!(self, ShardOp::Respond(respond) if respond.outcome == CONVERSION)
+    }
+
+    /// Returns true for a command that needs an offer, such as a click or the hold of a code. An opt-out is always a visit.
+    fn is_reaction(&self) -> bool {
+        let is_outcome = matches!(self, ShardOp::Respond(respond) if respond.opt_out.is_none());
+        is_outcome && !self.is_conversion() || matches!(self, ShardOp::Hold(_))
+    }
 }
 
 impl<L: StateReader> Draft<'_, L> {
@@ -268,25 +275,25 @@ impl<L: StateReader> Draft<'_, L> {
             return;
         }
 
-        // Only a treated visitor opens windows and has impressions. If those kept its history longer, a returning
+        // Only a treated visitor opens windows and reacts to offers. If those kept its history longer, a returning
         // visitor would enroll again only if it was held out.
         let is_enrolled = profile.experiments().is_some_and(|experiments| !experiments.participations().is_empty());
-        let (visited_at, kept_seconds) = if is_enrolled {
-            (impression_decided_at(op).unwrap_or(now), caller.outcome_seconds.max(caller.window_seconds))
-        } else {
-            (now, caller.outcome_seconds)
+        let last_visit = match &earlier {
+            Some(earlier) if is_enrolled && op.is_reaction() => earlier.last_visit,
+            Some(_) | None => now,
         };
 
-        let idle = visited_at.plus_ms(i64::from(caller.idle_seconds) * SECOND_MS);
+        let idle = last_visit.plus_ms(i64::from(caller.idle_seconds) * SECOND_MS);
         let until = earlier.as_ref().and_then(|earlier| earlier.until).map_or(idle, |until| until.max(idle));
 
-        let kept_until = visited_at.plus_ms(i64::from(kept_seconds) * SECOND_MS);
+        let kept_seconds = caller.outcome_seconds.max(if is_enrolled { caller.enrollment_seconds } else { 0 });
+        let kept_until = last_visit.plus_ms(i64::from(kept_seconds) * SECOND_MS);
         let others = earlier.as_ref().map(|earlier| earlier.history_until).into_iter().chain(windows_end(op, now));
         let history_until = others.fold(until.max(kept_until), Timestamp::max);
 
         let zone_attribute = caller.zone_attribute.or(earlier.and_then(|earlier| earlier.zone_attribute));
         let visitor =
-            Visitor { last_visit: now, until: Some(until), history_until, zone_attribute, opt_outs: Box::default() };
+            Visitor { last_visit, until: Some(until), history_until, zone_attribute, opt_outs: Box::default() };
         profile.visitor = Some(Box::new(visitor));
         profile.pack_opt_outs();
     }

@@ -54,9 +54,9 @@ pub struct Caller {
     pub idle_seconds: u32,
     /// The tenant's outcome window in seconds. A visitor's history stays that long after a visit.
     pub outcome_seconds: u32,
-    /// The longest window of the tenant's profile caps, strict contact policies and experiments, in seconds. The
-    /// history of a visitor in an experiment stays that long after a visit.
-    pub window_seconds: u32,
+    /// The time in seconds for which the command keeps the history of a visitor in an experiment, if it is a visit.
+    /// That covers the longest window of the tenant's profile caps, strict contact policies and experiments.
+    pub enrollment_seconds: u32,
     /// The tenant's `customerTimeZoneAttribute`, which a dropped visitor keeps.
     pub zone_attribute: Option<NameHash>,
     /// The date in the tenant's time zone, which reports count the command under.

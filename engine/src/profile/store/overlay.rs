@@ -127,7 +127,7 @@ impl Overlay {
         command.caller.evictions = None;
         command.caller.idle_seconds = allowance.quotas.visitor_idle_seconds;
         command.caller.outcome_seconds = allowance.outcome_seconds;
-        command.caller.window_seconds = allowance.window_seconds;
+        command.caller.enrollment_seconds = allowance.enrollment_seconds(&command.op);
         command.caller.zone_attribute = allowance.zone_attribute;
         command.caller.fact_bytes = Some(allowance.quotas.fact_bytes).filter(|bytes| *bytes != FACT_BYTES_MAX);
         let view = self.view(base);
