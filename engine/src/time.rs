@@ -93,6 +93,11 @@ impl Span {
     pub fn overlaps(&self, other: &Span) -> bool {
         self.from < other.until && other.from < self.until
     }
+
+    /// Returns the shortest span that contains both.
+    pub fn with(&self, other: &Span) -> Span {
+        Span { from: self.from.min(other.from), until: self.until.max(other.until) }
+    }
 }
 
 /// The tenant's local time at one instant, with the day, week and month that contain the instant. A decision computes

@@ -167,6 +167,8 @@ pub(crate) struct TenantState {
     pub(crate) quotas: Quotas,
     /// Profiles may have dropped their history before this time, under a lower `historySeconds`.
     pub(crate) history_from: Timestamp,
+    /// True if the time zone, the customers' zones or the start of the week have changed while the tenant had offers.
+    pub(crate) has_shifted_periods: bool,
     pub(crate) settings_revision: Revision,
     pub(crate) settings_updated_at: Timestamp,
     pub(crate) outcomes: Outcomes,
@@ -176,6 +178,11 @@ pub(crate) struct TenantState {
 }
 
 impl TenantCatalog {
+    /// Returns true if a customer's calendar periods can have shifted, so that the counter of a cap may lack some uses.
+    pub fn may_shift_periods(&self) -> bool {
+        self.state.has_shifted_periods || self.settings().customer_time_zone_attribute.is_some()
+    }
+
     /// Returns the revision of the tenant's last change.
     pub fn revision(&self) -> Revision {
         self.state.revision

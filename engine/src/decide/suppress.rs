@@ -106,8 +106,7 @@ pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) 
     }
 
     let Some(profile) = ctx.profile else { return found };
-    let reads_history =
-        ctx.shared.zone_attribute.is_some() || ctx.snapshot.parts.iter().any(|part| part.block.has_backfills);
+    let reads_history = ctx.shared.may_shift_periods || ctx.snapshot.parts.iter().any(|part| part.block.has_backfills);
     for (touched, used_max) in profile.caps_touched() {
         for part in &ctx.snapshot.parts {
             let Ok(index) = part.block.cap_of.binary_search_by_key(&touched, |(cap, _, _)| *cap) else { continue };
@@ -143,7 +142,7 @@ fn reached_by_history(ctx: &DecisionContext<'_>, profile: &Profile) -> Vec<(Opti
 /// Returns the number of uses and reservations that count toward a profile cap, but that its counter lacks.
 #[inline]
 pub(crate) fn backfill(ctx: &DecisionContext<'_>, cap: &CapPlan, window: Window) -> u64 {
-    let follows_zone = ctx.shared.zone_attribute.is_some() && matches!(window, Window::Calendar(_));
+    let follows_zone = ctx.shared.may_shift_periods && matches!(window, Window::Calendar(_));
     let Some((count_on, profile)) = cap.count_on.zip(ctx.profile).filter(|_| cap.is_backfilled || follows_zone) else {
         return 0;
     };

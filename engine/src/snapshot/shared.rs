@@ -99,6 +99,8 @@ pub struct Shared {
     pub(crate) calendar: Calendar,
     /// The attribute that holds a customer's own time zone.
     pub(crate) zone_attribute: Option<String>,
+    /// See [`TenantCatalog::may_shift_periods`].
+    pub(crate) may_shift_periods: bool,
     pub(crate) global_holdout: Option<CompiledExperiment>,
     pub(crate) mandatory_per_day: u32,
     pub(crate) reservation_seconds: u32,
@@ -195,6 +197,7 @@ impl Shared {
 
         Shared {
             zone_attribute: settings.zone_attribute(),
+            may_shift_periods: catalog.may_shift_periods(),
             global_holdout: settings.global_holdout.as_ref().map(|holdout| CompiledExperiment {
                 key: GLOBAL_HOLDOUT.to_owned(),
                 percent: holdout.percent,

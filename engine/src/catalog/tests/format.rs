@@ -33,5 +33,5 @@ fn commands_are_written_as_they_always_were() {
 // The state is that of the golden fixture: a new line there changes this number too.
 #[test]
 fn a_state_is_written_as_it_always_was() {
-    assert_eq!(Fixture::furnished().catalog.hash(), 2_495_848_226_478_302_141);
+    assert_eq!(Fixture::furnished().catalog.hash(), 7_981_777_364_718_396_647);
 }

@@ -101,7 +101,11 @@ pub(crate) fn update_settings(
     let before = tenant.settings();
     let effect = if *before == after { Vec::new() } else { vec![Touched::Shared] };
     let [old, new] = [before, &after].map(|settings| training_names(settings.training_data.as_ref()));
+    let [old_periods, new_periods] =
+        [before, &after].map(|of| (&of.time_zone, of.week_start, &of.customer_time_zone_attribute));
+    let shifts_periods = old_periods != new_periods && !tenant.offers.is_empty();
     tenant.index.reread(&old, new);
+    tenant.state.has_shifted_periods |= shifts_periods;
 
     tenant.remember_settings();
     tenant.state.outcomes.set(&after.outcomes);

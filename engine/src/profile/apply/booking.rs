@@ -143,8 +143,10 @@ impl<L: StateReader> Draft<'_, L> {
         at: Timestamp,
     ) -> Micros {
         match account {
-            TakeAccount::Profile { .. } => {
-                history.uncount_use(cap, at);
+            TakeAccount::Profile { window, .. } => {
+                if !history.has_forgotten_use(cap, window, at) {
+                    history.uncount_use(cap, at);
+                }
                 Micros(0)
             }
             TakeAccount::Global { account, amount } => {

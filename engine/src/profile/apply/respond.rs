@@ -379,12 +379,13 @@ impl<L: StateReader> Draft<'_, L> {
 
         let mut taken = Taken::new();
         let is_own = |held: &Reservation| (held.decision, held.rank) == holder && is_usable(held);
-        for held in history.reservations.take(is_own).into_iter().rev() {
+        for mut held in history.reservations.take(is_own).into_iter().rev() {
             match (held.account, planned(held.cap)) {
                 // The outcome may fall into a later window than its decision.
-                (TakeAccount::Profile { .. }, Some(TakeAccount::Profile { window, .. }))
-                | (TakeAccount::Profile { window, .. }, Some(TakeAccount::Global { .. }) | None) => {
+                (TakeAccount::Profile { limit, .. }, Some(TakeAccount::Profile { window, .. }))
+                | (TakeAccount::Profile { limit, window }, Some(TakeAccount::Global { .. }) | None) => {
                     history.count_use(held.cap, window, now);
+                    held.account = TakeAccount::Profile { limit, window };
                 }
                 // A reservation across midnight holds a unit of each period. One is confirmed, and the other goes back.
                 (TakeAccount::Global { account, .. }, _)

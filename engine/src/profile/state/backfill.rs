@@ -29,7 +29,7 @@ pub struct Backfill {
     pub count_on: CountEvent,
     /// True if fully refunded orders do not count.
     pub return_on_refund: bool,
-    /// True for a calendar cap of a tenant whose customers have their own time zones.
+    /// True for a calendar cap of a tenant whose periods [may shift](TenantCatalog::may_shift_periods).
     pub follows_zone: bool,
     /// True if the cap was added to a live offer.
     pub is_added: bool,
@@ -38,9 +38,8 @@ pub struct Backfill {
 impl Backfill {
     /// Returns `None` if the counter of the offer's cap has all uses.
     pub fn of(catalog: &TenantCatalog, offer: OfferKey, cap: &CapDefinition) -> Option<Self> {
-        let has_zones = catalog.settings().customer_time_zone_attribute.is_some();
         let is_calendar = cap.per != CapPer::Lifetime && rolling_length(cap.per, cap.window).is_none();
-        let follows_zone = has_zones && is_calendar && cap.scope == CapScope::Profile;
+        let follows_zone = catalog.may_shift_periods() && is_calendar && cap.scope == CapScope::Profile;
 
         let count_on = counted_event(catalog, cap).filter(|_| cap.is_backfilled || follows_zone)?;
         let CapDefinition { cap, placement, return_on_refund, is_backfilled: is_added, .. } = *cap;
@@ -62,8 +61,7 @@ impl Backfill {
 
     /// Counts the uses in `window` that are in the profile's history but not in the cap's counter. O(history).
     pub fn uses(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
-        let is_counted = |seen: &Exposure| self.counts(seen.offer, seen.placement());
-        self.uses_with(|| profile.exposures.count(window, now, is_counted), profile, window, now)
+        self.uses_with(|| self.impressions(profile, window, now), profile, window, now)
     }
 
     /// Like [`Backfill::uses`], for a caller who can count the `listed` impressions that the cap applies to.
@@ -79,7 +77,15 @@ impl Backfill {
             return 0;
         }
 
-        let in_history = match self.count_on {
+        self.in_history(listed, profile, window, now).saturating_sub(profile.cap_confirmed(self.cap, window, now))
+    }
+
+    fn impressions(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
+        profile.exposures.count(window, now, |seen: &Exposure| self.counts(seen.offer, seen.placement()))
+    }
+
+    fn in_history(&self, listed: impl FnOnce() -> u64, profile: &Profile, window: Window, now: Timestamp) -> u64 {
+        match self.count_on {
             CountEvent::Decision => {
                 let proposed = profile.offer_facts().propositions_of(self.offer).map(|known| known.shown);
                 proposed
@@ -98,8 +104,7 @@ impl Backfill {
                     .filter(|record| !(record.refunded && self.return_on_refund))
                     .count() as u64
             }
-        };
-        in_history.saturating_sub(profile.cap_confirmed(self.cap, window, now))
+        }
     }
 
     /// Counts all confirmed uses in `window`: those in the cap's counter, and the earlier ones. O(history).

@@ -30,6 +30,17 @@ impl InteractionHistory {
         }
     }
 
+    /// Returns true if the counter that had a use at time `at` in `window` has ended. After a change of time zone, the
+    /// next counter can contain that time too, but never the start of its window.
+    pub(crate) fn has_forgotten_use(&self, cap: CapKey, window: Window, at: Timestamp) -> bool {
+        match (self.cap_uses.of(cap), window) {
+            ([CapUse { used: Used::Calendar(span, _), .. }, ..], Window::Calendar(own)) => {
+                own.contains(at) && own.from < span.from
+            }
+            (_, Window::Lifetime | Window::Calendar(_) | Window::Rolling { .. }) => false,
+        }
+    }
+
     /// Changes the number of uses of a cap that has counted one at time `at`. A rolling cap has no such number.
     pub(crate) fn change_uses(&mut self, cap: CapKey, at: Timestamp, change: i64) {
         let [CapUse { used, .. }, ..] = self.cap_uses.of_mut(cap) else { return };
@@ -57,7 +68,7 @@ impl InteractionHistory {
             (Used::Calendar(span, count), Window::Calendar(asked)) => {
                 if span.overlaps(&asked) {
                     // After a change of time zone the use counts until both periods are over.
-                    span.until = span.until.max(asked.until);
+                    *span = span.with(&asked);
                     *count = count.saturating_add(1);
                 } else if asked.from >= span.until {
                     *used = Used::Calendar(asked, 1);

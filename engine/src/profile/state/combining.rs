@@ -15,7 +15,7 @@ use crate::profile::apply::Refusal;
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Used};
 use crate::profile::tallies::strata::Contribution;
-use crate::time::{Span, Timestamp};
+use crate::time::Timestamp;
 
 impl Profile {
     /// Merges `other` into this profile. Expired data must already be removed from `other`. The idempotency keys of
@@ -133,7 +133,7 @@ impl CapUse {
             (Used::Lifetime(count), Used::Lifetime(more)) => *count = count.saturating_add(more),
             (Used::Calendar(span, count), Used::Calendar(also, more)) if span.overlaps(&also) => {
                 *count = count.saturating_add(more);
-                *span = Span { from: span.from.min(also.from), until: span.until.max(also.until) };
+                *span = span.with(&also);
             }
             (Used::Calendar(span, count), Used::Calendar(also, more)) if also.from >= span.until => {
                 (*span, *count) = (also, more);
