@@ -1767,6 +1767,16 @@ class LikelihoodInput(TypedDict):
     positive: float
 
 
+ListedCapPeriod = TypedDict(
+    "ListedCapPeriod",
+    {
+        "cap": str,
+        "from": str,
+        "until": str,
+    },
+)
+
+
 class ListedCode(TypedDict):
     code: str
     customerId: str | None
@@ -4682,6 +4692,7 @@ class LearnedOffer(TypedDict):
 
 
 class ListedRecord(TypedDict):
+    capPeriods: NotRequired[list[ListedCapPeriod]]
     categoryId: NotRequired[str | None]
     channel: NotRequired[str | None]
     convertedValue: NotRequired[float | None]
@@ -4699,6 +4710,7 @@ class ListedRecord(TypedDict):
     placementId: NotRequired[str | None]
     properties: NotRequired[dict[str, Any] | None]
     refundId: NotRequired[str | None]
+    reportedBy: NotRequired[str | None]
     summary: NotRequired[ListedSummary | None]
     timestamp: str
     type: NotRequired[str | None]

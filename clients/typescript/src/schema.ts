@@ -5278,6 +5278,11 @@ export interface components {
             negative: number;
             positive: number;
         };
+        ListedCapPeriod: {
+            cap: string;
+            from: string;
+            until: string;
+        };
         ListedCode: {
             code: string;
             customerId: string | null;
@@ -5307,6 +5312,7 @@ export interface components {
             visitor: boolean;
         };
         ListedRecord: {
+            capPeriods?: components["schemas"]["ListedCapPeriod"][];
             categoryId?: string | null;
             channel?: string | null;
             convertedValue?: number | null;
@@ -5324,6 +5330,7 @@ export interface components {
             placementId?: string | null;
             properties?: Record<string, unknown> | null;
             refundId?: string | null;
+            reportedBy?: string | null;
             summary?: components["schemas"]["ListedSummary"] | null;
             timestamp: string;
             type?: string | null;

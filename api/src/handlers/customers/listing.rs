@@ -8,7 +8,7 @@ use proffer_cluster::requests::{Found, Listing, ProfileView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
-use proffer_engine::keys::{CategoryKey, CustomerId, Micros};
+use proffer_engine::keys::{CapKey, CategoryKey, CustomerId, Micros, OfferKey};
 use proffer_engine::profile::apply::visitors::Visitors;
 use proffer_engine::profile::command::summary::{CapOwners, Reconciliation, RecordId};
 use proffer_engine::profile::ledger::event_log::EventBody;
@@ -126,6 +126,12 @@ struct ListedRecord<'a> {
     /// True if a holdout kept the outcome's offer from the customer. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     withheld: bool,
+    /// `server` or `page`: the sender for whom reports have counted the order. Absent for imported history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reported_by: Option<&'static str>,
+    /// The periods of the calendar caps that began to count in a former time zone.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    cap_periods: Vec<ListedCapPeriod<'a>>,
     /// The keys of the offer's profile caps that have not counted the record.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     exempt_caps: Vec<&'a str>,
@@ -135,6 +141,15 @@ struct ListedRecord<'a> {
     /// In place of a record: a total that the records do not explain, because some have aged or have lost their offer.
     #[serde(skip_serializing_if = "Option::is_none")]
     summary: Option<ListedSummary<'a>>,
+}
+
+/// The period in which a calendar cap counts a record.
+#[derive(Clone, schemars::JsonSchema, serde::Serialize)]
+struct ListedCapPeriod<'a> {
+    /// The `key` of one of the offer's profile caps.
+    cap: &'a str,
+    from: String,
+    until: String,
 }
 
 /// The properties of an event, by name.
@@ -220,19 +235,28 @@ fn history<'a>(
 
     let exempt = |(id, mut line): (RecordId, ListedRecord<'a>)| {
         let Some(from) = exemptions.get(&id) else { return line };
-        for &(offer, key) in from.caps.iter().filter(|(offer, _)| catalog.offers().id_of(*offer) == line.offer_id) {
-            line.exempt_caps.extend(catalog.caps(offer).iter().filter(|cap| cap.cap == key).map(|cap| &*cap.key));
+        let is_summary = line.summary.is_some();
+        let offer_id = line.offer_id;
+        let key_of = |&(offer, key): &(OfferKey, CapKey)| {
+            let cap = catalog.caps(offer).iter().find(|cap| cap.cap == key)?;
+            (is_summary || catalog.offers().id_of(offer) == offer_id).then_some(&*cap.key)
+        };
+        line.exempt_caps.extend(from.caps.iter().filter_map(key_of));
+        for (cap, period) in from.periods.iter().filter_map(|(cap, period)| Some((key_of(cap)?, period))) {
+            line.cap_periods.push(ListedCapPeriod { cap, from: iso(period.from), until: iso(period.until) });
         }
+
         let metrics = from.metrics.iter().filter_map(|key| catalog.metrics().get(*key));
         line.exempt_metrics.extend(metrics.map(|row| &*row.body.name));
         line
     };
-    let summarize = |(at, summary)| {
+    let summarize = |(index, (at, summary))| {
         let summary = Some(ListedSummary::of(catalog, summary)?);
-        Some(ListedRecord { timestamp: iso(at), summary, ..ListedRecord::default() })
+        Some((RecordId::Summary(index), ListedRecord { timestamp: iso(at), summary, ..ListedRecord::default() }))
     };
 
-    let lines = records(catalog, profile).into_iter().map(exempt).chain(summaries.into_iter().filter_map(summarize));
+    let summaries = summaries.into_iter().enumerate().filter_map(summarize);
+    let lines = records(catalog, profile).into_iter().chain(summaries).map(exempt);
     lines.map(|line| ListedRecord { exported_by: &export.by, exported_at: &export.at, ..line }).collect()
 }
 
@@ -299,6 +323,7 @@ fn line_of(catalog: &TenantCatalog, fact: Fact, number: usize) -> ListedRecord<'
         refund_id,
         id,
         withheld: outcome.and(claim).is_some_and(|claim| claim.is_withheld()),
+        reported_by: fact.message.reported_by.map(|source| if source.is_page() { "page" } else { "server" }),
         ..line
     }
 }

@@ -47,6 +47,11 @@ record! {
         pub converted_value: Option<f64> => "convertedValue" = None,
         /// True if a holdout kept the outcome's offer from the customer. Caps then do not count the outcome.
         pub withheld: bool => "withheld" = false,
+        /// `server` or `page`: the old system's reports have counted the order for such a sender. A live report of it is
+        /// then a repeat, unless the order was only a page's and now comes from a server.
+        pub reported_by: Option<Name> => "reportedBy" = None,
+        /// Set by an export of profiles: the periods of the calendar caps that began to count in a former time zone.
+        pub cap_periods: Vec<CapPeriodLine> => "capPeriods" = Vec::new(),
         /// Set by an export of profiles: the keys of the offer's profile caps that must not count the record.
         pub exempt_caps: Vec<Name> => "exemptCaps" = Vec::new(),
         /// Set by an export of profiles: the names of the behavioral metrics that must not count the record.
@@ -73,6 +78,18 @@ record! {
         pub moved_to: Option<Customer> => "movedTo" = None,
         /// True to remove the record that this line has imported before.
         pub deleted: bool => "deleted" = false,
+    }
+}
+
+record! {
+    /// The period in which a calendar cap counts a record.
+    pub struct CapPeriodLine {
+        /// The `key` of one of the offer's profile caps.
+        pub cap: Name => "cap",
+        /// The start of the period.
+        pub from: Name => "from",
+        /// The end of the period.
+        pub until: Name => "until",
     }
 }
 

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proffer_cluster::ports::clock::Clock;
 use proffer_engine::catalog::Role;
-use proffer_oracle::ledger::{Claim, EXCHANGE_RATE, Entry, Fact, Ledger, Numbers};
+use proffer_oracle::ledger::{Claim, EXCHANGE_RATE, Entry, Fact, Key, Ledger, Numbers};
 use serde_json::{Value, json};
 
 use super::catalog::{Edit, catalog};
@@ -22,6 +22,9 @@ use crate::node::{Node, Reply, key_of};
 
 /// A part of every refusal for lack of room.
 const NO_ROOM: &str = "factBytes";
+
+/// A number above the keys of any history.
+const REPEAT_KEYS: Key = 1_000;
 
 /// The answer to a step: accepted, or the text of its refusal.
 type Verdict = Result<(), String>;
@@ -164,6 +167,9 @@ impl Driver {
         if let Some(importer) = &self.importer {
             let moved = self.differences_after_move(importer, &run, &ledger).await;
             differences.extend(moved.iter().map(|line| format!("after the import, {line}")));
+
+            let repeated = self.differences_after_repeats(importer, &run, &ledger, &accepted).await;
+            differences.extend(repeated.iter().map(|line| format!("after the import and the repeats, {line}")));
         }
         differences
     }
@@ -174,6 +180,30 @@ impl Driver {
         importer.ok("POST", "/api/v1/import", &files.to_string()).await;
         let mut differences = compare(&reading::profiles(importer, run, ledger).await, &ledger.profiles());
         differences.extend(compare(&reading::opt_outs(importer, run, ledger).await, &ledger.opt_outs()));
+        differences
+    }
+
+    /// Sends the servers' orders, refunds and redemptions to the importer under new keys. That must change no number.
+    async fn differences_after_repeats(
+        &self,
+        importer: &Node,
+        run: &Run,
+        ledger: &Ledger,
+        accepted: &[Step],
+    ) -> Vec<String> {
+        let totals = reading::totals(importer).await;
+        // The importer knows none of the decisions.
+        let run = Run { number: run.number, ..Run::default() };
+
+        for &(mut step) in accepted.iter().filter(|step| ledger.has_purchase_report(step.entry)) {
+            step.entry.customer = ledger.resolve(step.entry.customer);
+            step.entry.key += REPEAT_KEYS;
+            self.pass(Duration::from_millis(1));
+            Driver::send(importer, &run, &step).await;
+        }
+
+        let mut differences = compare(&reading::profiles(importer, &run, ledger).await, &ledger.profiles());
+        differences.extend(compare(&reading::totals(importer).await, &totals));
         differences
     }
 
@@ -202,7 +232,7 @@ impl Driver {
                 if self.lost_outcomes().await == lost { Ok(()) } else { Err(NO_ROOM.to_owned()) }
             }
             (_, fact) => {
-                let reply = self.send(run, step).await;
+                let reply = Driver::send(&self.node, run, step).await;
                 verdict(&reply)?;
 
                 match fact {
@@ -218,22 +248,22 @@ impl Driver {
         }
     }
 
-    async fn send(&self, run: &Run, step: &Step) -> Reply {
+    async fn send(node: &Node, run: &Run, step: &Step) -> Reply {
         let (method, path, mut body) = run.request(step);
         match step.route {
             Route::Tracking => {
                 let write_key = STANDARD.encode(format!("{}:", key_of(Role::Channel)));
                 let request = Request::post(path).header("Authorization", format!("Basic {write_key}"));
-                self.node.send(request.body(Body::from(body.to_string())).unwrap()).await
+                node.send(request.body(Body::from(body.to_string())).unwrap()).await
             }
             Route::PageTracking => {
                 let customer = run.customer_id(step.entry.customer);
-                body["batch"][0]["userId"] = Protocol::Web.token(&self.node, &customer).await;
+                body["batch"][0]["userId"] = Protocol::Web.token(node, &customer).await;
                 body["writeKey"] = json!(Protocol::Web.site_key());
-                pages::browse(&self.node, &path, body).await
+                pages::browse(node, &path, body).await
             }
-            _ if body.is_null() => self.node.call(method, &path, "").await,
-            _ => self.node.call(method, &path, &body.to_string()).await,
+            _ if body.is_null() => node.call(method, &path, "").await,
+            _ => node.call(method, &path, &body.to_string()).await,
         }
     }
 

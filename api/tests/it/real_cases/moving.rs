@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proffer_cluster::ports::clock::Clock;
 use proffer_fuzz::{Choices, soak};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
@@ -335,4 +336,166 @@ async fn an_order_that_does_not_fit_one_group_of_a_metric_stays_in_its_other_gro
 
     new.import(json!({"history": export(&old).await})).await;
     assert_eq!(new.get("profiles/ann").await["metrics"], old.get("profiles/ann").await["metrics"]);
+}
+
+/// Returns the impressions, the conversions, the revenue, and the used units of the global cap of `A`.
+async fn totals(shop: &Shop) -> Value {
+    let report = shop.get("reports").await;
+    let budget = shop.get("offers/a/budget?consistency=linearizable").await;
+    let sum = |column| report["items"][0][column].as_f64().unwrap_or(0.0);
+    json!([sum("impressions"), sum("conversions"), sum("revenue"), budget["spent"]])
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_that_is_reported_again_after_a_move_is_a_repeat() {
+    let open = async || {
+        let shop = Shop::with_cap(json!({"scope": "global", "limit": 9, "countOn": "conversion"})).await;
+        let week = json!({"name": "week", "aggregation": "sum", "outcomes": ["conversion"], "per": {"hours": 168}});
+        shop.post("behavioral-metrics", week).await;
+        shop
+    };
+    let order = |id: &str, value: i32| json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "orderId": id, "conversionValue": value});
+    let refund = |id: &str, value: i32| with(order("1", value), json!({"refundId": id}));
+    let week = async |shop: &Shop| shop.get("profiles/ann").await["metrics"]["week"].clone();
+
+    let old = open().await;
+    old.report("respond", order("1", 148)).await;
+    old.report("respond", refund("a", -48)).await;
+
+    // The mark must outlast a further move.
+    let between = open().await;
+    between.import(json!({"history": export(&old).await})).await;
+    let new = open().await;
+    new.import(json!({"history": export(&between).await})).await;
+    new.node.clock.advance(4 * DAY);
+
+    for report in [order("1", 148), refund("a", -48)] {
+        assert_eq!(new.report("respond", report).await["repeat"], true);
+    }
+    assert_eq!(week(&new).await, 100);
+    assert_eq!(export(&new).await.len(), 3, "a repeat is not stored");
+
+    // A correction and a further refund still reach the profile.
+    assert_eq!(new.report("respond", order("1", 150)).await["repeat"], true);
+    assert_eq!(new.report("respond", order("1", 148)).await["repeat"], true);
+    assert_eq!(new.report("respond", refund("b", -10)).await["repeat"], false);
+    assert_eq!(week(&new).await, 92);
+    assert_eq!(totals(&new).await, json!([0.0, 0.0, 0.0, 0]));
+
+    // The order keeps its time, and a new order counts.
+    new.node.clock.advance(4 * DAY);
+    assert_eq!(new.report("respond", order("2", 30)).await["repeat"], false);
+    assert_eq!(week(&new).await, 30);
+    assert_eq!(totals(&new).await, json!([1.0, 1.0, 30.0, 1]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_that_lowers_a_report_is_no_repeat_even_if_an_import_has_refunded_its_order() {
+    let shop = Shop::with_cap(json!({"scope": "global", "limit": 9, "countOn": "conversion"})).await;
+    let order = json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "orderId": "1"});
+    shop.report("respond", with(order.clone(), json!({"conversionValue": 80}))).await;
+    let line = with(order.clone(), json!({"timestamp": "2026-06-01T11:00:00Z", "value": -80, "refundId": "a"}));
+    shop.import(json!({"history": [line]})).await;
+
+    let refund = with(order, json!({"conversionValue": -80, "refundId": "b"}));
+    assert_eq!(shop.report("respond", refund.clone()).await["repeat"], false);
+    assert_eq!(shop.report("respond", refund).await["repeat"], true);
+    assert_eq!(totals(&shop).await, json!([1.0, 1.0, 0.0, 0]));
+}
+
+/// Opens a shop whose customers have their own time zones. Its offer has a daily cap on impressions, and one on orders.
+async fn shop_with_zones() -> Shop {
+    let shop = Shop::open().await;
+    let cap = |event| json!({"key": event, "scope": "profile", "limit": 500, "per": "day", "countOn": event});
+    shop.put("offers/a", json!({"caps": [cap("impression"), cap("conversion")]})).await;
+    shop.put("settings", json!({"customerTimeZoneAttribute": "zone"})).await;
+    shop
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_daily_cap_counts_the_same_after_a_move_whatever_zones_the_customer_has_had() {
+    const ZONES: [&str; 4] = ["UTC", "Asia/Karachi", "Pacific/Auckland", "America/Denver"];
+    let uses = async |shop: &Shop| {
+        let stored = shop.get("profiles/ann/export").await;
+        let now = jiff::Timestamp::from_millisecond(shop.node.clock.wall().0).unwrap();
+        let is_running = |cap: &Value| now < cap["until"].as_str().unwrap().parse().unwrap();
+        let used = stored["caps"].as_array().unwrap().iter().filter(|cap| cap["used"] != 0 && is_running(cap));
+        Vec::from_iter(used.map(|cap| format!("{} {}", cap["key"], cap["used"])))
+    };
+
+    for seed in 0..soak(12) {
+        let bytes = Vec::from_iter((0..16).flat_map(|part| xxh3_64(format!("{seed} {part}").as_bytes()).to_le_bytes()));
+        let mut choices = Choices::new(&bytes);
+        let shops = [shop_with_zones().await, shop_with_zones().await];
+        let [old, new] = &shops;
+        let pass_hours = |hours| shops.iter().for_each(|shop| shop.node.clock.advance(DAY / 24 * hours as u32));
+        let order = |id: usize| json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "orderId": id.to_string()});
+
+        for id in 0..4 {
+            let impression = json!({"customerId": "ann", "offerId": "A", "outcome": "impression"});
+            old.report("respond", if choices.flag() { impression } else { order(id) }).await;
+            pass_hours(choices.below(5));
+
+            let zone = json!({"attributes": {"zone": choices.pick(&ZONES)}});
+            for shop in &shops {
+                shop.put("profiles/ann", zone.clone()).await;
+            }
+        }
+        new.import(json!({"history": export(old).await})).await;
+
+        for step in 0..12 {
+            assert_eq!(uses(new).await, uses(old).await, "seed {seed}, step {step}");
+            let report =
+                if choices.flag() { order(step + 4) } else { with(order(choices.below(4)), json!({"refundId": "a"})) };
+            for shop in &shops {
+                shop.report("respond", report.clone()).await;
+            }
+            pass_hours(choices.below(5));
+        }
+    }
+}
+
+/// Returns the uses of Ann's daily cap on orders.
+async fn orders_today(shop: &Shop) -> Value {
+    let stored = shop.get("profiles/ann/export").await;
+    let mut caps = stored["caps"].as_array().unwrap().iter();
+    caps.find(|cap| cap["key"] == "conversion").unwrap()["used"].clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_daily_cap_counts_the_orders_of_the_present_day_after_the_tenant_has_changed_its_zone() {
+    let shop = Shop::with_cap(
+        json!({"key": "conversion", "scope": "profile", "limit": 2, "per": "day", "countOn": "conversion"}),
+    )
+    .await;
+    let order = |id| json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "orderId": id});
+    shop.travel_to("2026-06-01T23:00:00Z");
+    shop.report("respond", order("1")).await;
+
+    shop.put("settings", json!({"timeZone": "Asia/Karachi"})).await;
+    shop.travel_to("2026-06-02T01:00:00Z");
+    shop.report("respond", order("2")).await;
+    assert_eq!(names(&shop.simulate("ann").await), NOTHING);
+
+    shop.report("respond", with(order("1"), json!({"refundId": "a"}))).await;
+    assert_eq!(orders_today(&shop).await, 1);
+
+    // The counter still has the second order, which lies before the day in this zone.
+    shop.put("settings", json!({"timeZone": "America/Noronha"})).await;
+    shop.travel_to("2026-06-02T03:00:00Z");
+    assert_eq!(orders_today(&shop).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_frees_a_unit_that_was_reserved_in_a_former_zone() {
+    let shop = shop_with_zones().await;
+    shop.travel_to("2026-06-01T22:00:00Z");
+    let answer = shop.recommend("ann").await;
+    shop.put("profiles/ann", json!({"attributes": {"zone": "Asia/Karachi"}})).await;
+
+    let order = json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "orderId": "1"});
+    shop.report("respond", with(order.clone(), json!({"recommendationId": answer["recommendationId"]}))).await;
+    assert_eq!(orders_today(&shop).await, 1);
+    shop.report("respond", with(order, json!({"refundId": "a"}))).await;
+    assert_eq!(orders_today(&shop).await, 0);
 }

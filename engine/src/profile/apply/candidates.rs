@@ -48,7 +48,9 @@ impl<L: StateReader> Draft<'_, L> {
             has_live_support(profile, candidate)
                 || !candidate.is_redemption() && profile.has_imported_support(candidate, at)
         };
-        let supported: Vec<Candidate> = order.candidates.extract_if(.., is_supported).collect();
+        let mut supported: Vec<Candidate> = order.candidates.extract_if(.., is_supported).collect();
+        supported.retain(|candidate| !order.has_exported_claim(&candidate.claim, candidate.claim.origin.source.into()));
+
         let accept = |mut candidate: Candidate| {
             let mut known = order.strengthen_claim(&candidate.claim);
 

@@ -62,11 +62,20 @@ impl<L: StateReader> Draft<'_, L> {
         let (before, mut after) = history.open_order(order, order.hash);
         check_fit(&before, fact)?;
 
+        let is_exported = before.has_exported(fact);
+        let source = if is_exported { Source::Import } else { fact.source };
+
         after.promise = after.promise.or_else(|| order.promise.clone());
         after.forget_misfit(fact);
         let is_known_refund =
-            after.facts.iter().any(|known| known.refund_id() == fact.refund_id() && known.source >= fact.source);
-        after.add(before.at_imported_rate(fact.clone()));
+            after.facts.iter().any(|known| known.refund_id() == fact.refund_id() && known.source >= source);
+
+        let converted = before.at_imported_rate(fact.clone());
+        if is_exported {
+            after.add_repeat(converted);
+        } else {
+            after.add(converted);
+        }
         after.units.extend(cost.units);
         cost.withheld.into_iter().for_each(|candidate| after.add_withheld(candidate));
 
@@ -74,12 +83,12 @@ impl<L: StateReader> Draft<'_, L> {
             check_imported_refunds(&after)?;
         }
 
-        let is_crowded = after.facts.iter().filter(|known| known.source == fact.source).count() > FACTS_PER_ORDER;
+        let is_crowded = after.facts.iter().filter(|known| known.source == source).count() > FACTS_PER_ORDER;
         if is_crowded && after.facts.len() > before.facts.len() {
             return Err(OrderError::OrderFull);
         }
 
-        if fact.is_live() && fact.is_outcome() && !order.is_refund() && !after.is_redemption() {
+        if fact.is_live() && !is_exported && fact.is_outcome() && !order.is_refund() && !after.is_redemption() {
             // A page can invent orders at will.
             if fact.source.is_page()
                 && before.received_at.is_none()
@@ -93,10 +102,12 @@ impl<L: StateReader> Draft<'_, L> {
             self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);
         }
 
-        let answer = answer_to(fact, is_known_refund, &before, &after);
+        let mut answer = answer_to(fact, is_known_refund, &before, &after);
         let spend = Vec::from_iter(fact.claim.map(|claim| (claim, cost.spend)));
         let recorded = self.store_order(id, profile, (before, after), spend);
 
+        // Reports see no imported refund, so they may have something left of an order that the profile has not.
+        answer.repeat &= recorded.records.is_empty();
         Ok(Recorded { answer, ..recorded })
     }
 
@@ -257,8 +268,14 @@ impl<L: StateReader> Draft<'_, L> {
         let has_sibling =
             named_outcomes(profile, respond).any(|of| of.outcome == respond.outcome && of.order.is_some());
         answer.repeat = known.live_claims().any(is_same) || is_repeat(profile, respond) && !has_sibling;
+        claim.uncounted = respond.withheld.then_some(Uncounted::Holdout);
+
+        if known.has_exported_claim(claim, self.trust.into()) {
+            answer.repeat = true;
+            claim.uncounted.get_or_insert(Uncounted::Repeat);
+            return Ok(Cost::default());
+        }
         if respond.withheld {
-            claim.uncounted = Some(Uncounted::Holdout);
             let is_open = !order.names_ghost && !answer.repeat && respond.outcome != REDEMPTION;
             let withheld = is_open.then(|| Candidate::new(respond, order, Basis::Named, self.trust));
             return Ok(Cost { withheld, ..Cost::default() });

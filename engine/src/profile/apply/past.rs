@@ -95,8 +95,13 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(is_removed);
         }
 
-        if record.export.is_some_and(|export| !profile.receipts_mut().admit(record, export, self.now(), stale)) {
-            return Ok(false);
+        if let Some(export) = record.export {
+            let Some(progress) = profile.receipts_mut().admit(record, export, self.now(), stale) else {
+                return Ok(false);
+            };
+            if record.is_empty_history {
+                return Ok(progress == Progress::Replacement || progress == Progress::Line && record.had_history);
+            }
         }
 
         let mut has_removed = false;
@@ -318,7 +323,9 @@ impl<L: StateReader> Draft<'_, L> {
             }
             stale.outcomes.push((claim.shown.offer, at));
         }
-        freed[0].iter().for_each(|unit| history.uncount_use(unit.cap, unit.at));
+        for unit in &freed[0] {
+            self.return_unit(history, unit.cap, unit.account, unit.at);
+        }
 
         self.book(history, vec![Change { before: vec![before], after, spend: Vec::new() }]);
         true
@@ -364,19 +371,19 @@ impl Receipts {
         if is_known && !record.is_deleted { Ok(true) } else { Err(Refusal::ExportForgotten) }
     }
 
-    /// Notes the line of an export. Returns false if a later export has replaced it.
-    fn admit(&mut self, record: &PastRecord, export: Export, now: Timestamp, stale: &mut Stale) -> bool {
-        if let Some(position) = &record.position {
-            stale.progress = stale.progress.max(self.readings_mut().note(export, position));
-        }
+    /// Notes the line of an export, and returns its effect on that export; `None` if a later export has replaced it.
+    fn admit(&mut self, record: &PastRecord, export: Export, now: Timestamp, stale: &mut Stale) -> Option<Progress> {
+        let position = record.position.as_ref();
+        let progress = position.map_or(Progress::None, |position| self.readings_mut().note(export, position));
+        stale.progress = stale.progress.max(progress);
 
         let known = self.get(record.digest, record.at).and_then(|receipt| receipt.effects?.export);
         if known.is_some_and(|known| export.precedes(known)) || self.readings().replace(export, record.counts_at(now)) {
-            return false;
+            return None;
         }
 
         self.renew(record.digest, export, now);
-        true
+        Some(progress)
     }
 }
 

@@ -18,7 +18,7 @@ use crate::profile::command::planning::counted_event;
 use crate::profile::command::summary::{Exemptions, Summary};
 use crate::profile::command::{CountEvent, Counted};
 use crate::profile::ledger::event_log::EventBody;
-use crate::profile::ledger::facts::{Claim, Order, OrderReport};
+use crate::profile::ledger::facts::{Claim, Order, OrderReport, Source};
 use crate::profile::ledger::readings::{Export, ExportPosition};
 use crate::profile::ledger::receipts::plain_digest;
 use crate::profile::records::{Dimensions, Uncounted};
@@ -47,6 +47,8 @@ pub struct PastRequest<'a> {
     pub is_deleted: bool,
     /// True if the line has no record, but keeps those of earlier exports out, even of a profile that has none yet.
     pub had_history: bool,
+    /// True if the line only says that the customer has no records.
+    pub is_empty_history: bool,
     /// The time of the record, or the start of `day` in the tenant's time zone.
     pub at: Timestamp,
     /// The date of a record that has no time of day.
@@ -71,6 +73,8 @@ pub struct PastRequest<'a> {
     pub properties: &'a Members,
     /// True if a holdout kept the outcome's offer from the customer.
     pub withheld: bool,
+    /// The source for which the reports of the exporting system have counted the order.
+    pub reported_by: Option<Source>,
 }
 
 /// A command that adds past records to one profile: all of them, or none. It changes no global cap, report or tally.
@@ -120,9 +124,12 @@ pub struct PastRecord {
     pub(crate) position: Option<ExportPosition>,
     pub(crate) is_deleted: bool,
     pub(crate) had_history: bool,
+    pub(crate) is_empty_history: bool,
     pub(crate) entry: PastEntry,
     /// The profile caps that count the record if it is in their window.
     pub(crate) caps: Vec<(CapKey, Window)>,
+    /// Those of the `caps` whose period an export has given, so that it does not follow the customer's time zone.
+    pub(crate) fixed_caps: Vec<CapKey>,
     /// The metrics that count the record if it is in their window.
     pub(crate) feeds: Vec<Feed>,
     /// The order that the record reports or refunds. Such a record becomes a fact instead of an entry.
@@ -165,6 +172,7 @@ impl PastRecord {
             position,
             is_deleted,
             had_history,
+            is_empty_history,
             at,
             day,
             kind,
@@ -177,6 +185,7 @@ impl PastRecord {
             properties,
             order,
             withheld,
+            reported_by,
         } = request;
         // An export names each category.
         let category = category.or_else(|| catalog.category_of(offer.filter(|_| position.is_none())?));
@@ -222,6 +231,7 @@ impl PastRecord {
         if let Some(order) = &mut order {
             order.message.keep_details(catalog, &happening);
             order.message.variant = digest;
+            order.message.reported_by = reported_by;
             if order.id.is_empty() {
                 order.hash = digest;
             }
@@ -240,20 +250,31 @@ impl PastRecord {
             position,
             is_deleted,
             had_history,
+            is_empty_history,
             at,
             day,
             entry,
             caps,
+            fixed_caps: Vec::new(),
             feeds,
             order,
             claim,
         }
     }
 
-    /// Keeps these caps and metrics from counting the record.
-    pub fn exempt(&mut self, exemptions: &Exemptions) {
+    /// Keeps the exempt caps and metrics from counting the record, and gives calendar caps their own periods.
+    pub fn exempt(&mut self, exemptions: &Exemptions, now: Timestamp) {
         self.caps.retain(|(cap, _)| exemptions.caps.iter().all(|(_, exempt)| exempt != cap));
         self.feeds.retain(|feed| !exemptions.metrics.contains(&feed.metric));
+
+        for (&(_, key), &period) in &exemptions.periods {
+            let is_meant = |(cap, window): &mut (CapKey, Window)| *cap == key && matches!(window, Window::Calendar(_));
+            let counts_record = self.caps.extract_if(.., is_meant).count() > 0;
+            if counts_record && now < period.until {
+                self.caps.push((key, Window::Calendar(period)));
+                self.fixed_caps.push(key);
+            }
+        }
     }
 
     /// Makes a record that counts nothing so far stand for `summary`. O(caps of the offer).
@@ -283,7 +304,7 @@ impl PastRecord {
     /// Moves the record's date and calendar windows to the customer's `calendar`, whose current periods are `frame`.
     pub fn move_to(&mut self, calendar: &Calendar, frame: &CalendarFrame) {
         self.at = self.day.map_or(self.at, |day| calendar.start_of(IsoDate::Day(day.date())));
-        for (_, window) in &mut self.caps {
+        for (_, window) in self.caps.iter_mut().filter(|(cap, _)| !self.fixed_caps.contains(cap)) {
             if let Window::Calendar(span) = window {
                 *span = match span.until.since_ms(span.from) / DAY_MS {
                     ..4 => frame.day,

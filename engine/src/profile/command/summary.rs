@@ -28,7 +28,7 @@ use crate::profile::state::backfill::Backfill;
 use crate::profile::state::metrics::{Feed, Group, Kept, Series, Tally, Trigger};
 use crate::profile::state::view::Instant;
 use crate::profile::state::{CapUse, InteractionHistory, OutcomeRecord, Profile, Used};
-use crate::time::Timestamp;
+use crate::time::{Span, Timestamp};
 use crate::value::Members;
 
 /// The total of some records that a history does not list one by one.
@@ -95,15 +95,18 @@ pub enum RecordId {
     Outcome(usize),
     Event(usize),
     Order(u64, usize),
+    Summary(usize),
 }
 
-/// The profile caps and the metrics that select a record, but must not count it.
+/// The profile caps and the metrics that select a record, but must not count it, or only in a given period.
 #[derive(Clone, Debug, Default)]
 pub struct Exemptions {
     /// The caps, each with its offer.
     pub caps: BTreeSet<(OfferKey, CapKey)>,
     /// The metrics.
     pub metrics: BTreeSet<MetricKey>,
+    /// The calendar caps that count the record only in this period, which began in a former time zone.
+    pub periods: BTreeMap<(OfferKey, CapKey), Span>,
 }
 
 /// The differences between a profile's counts and those that an import would derive from its records alone.
@@ -322,8 +325,18 @@ impl<'a> Exported<'a> {
     fn reconcile_cap(&mut self, offer: OfferKey, cap: &CapDefinition) {
         let now = self.at.now;
         let Some(count_on) = counted_event(self.catalog, cap) else { return };
-        let window = cap_window(cap.per, cap.window, &self.at.frame);
+        let present = cap_window(cap.per, cap.window, &self.at.frame);
         let backfill = Backfill::of(self.catalog, offer, cap).filter(Backfill::reads_history);
+        let former = self.former_period(cap.cap, present);
+        // The importer has no propositions, and reads its history for a calendar cap only if customers have their own zones.
+        let has_zones = self.catalog.settings().customer_time_zone_attribute.is_some();
+        let is_left_to_importer = former.is_some() && has_zones && count_on != CountEvent::Decision;
+        let backfill = backfill.filter(|_| !is_left_to_importer);
+
+        // Otherwise one counter must hold the uses of both periods.
+        let has_present_uses = backfill.is_some_and(|backfill| backfill.has_history(self.profile, present, now));
+        let period = former.map(|(counted, present)| if has_present_uses { counted.with(&present) } else { counted });
+        let window = period.map_or(present, Window::Calendar);
 
         // An import takes each impression for a decision too.
         let counted = if let CountEvent::Outcome(outcome) = count_on { outcome } else { IMPRESSION };
@@ -332,11 +345,14 @@ impl<'a> Exported<'a> {
                 && cap.placement.is_none_or(|only| only == outcome.placement)
                 && !outcome.withheld
                 && !(outcome.refunded && cap.return_on_refund)
-                && window.contains(outcome.at, now)
+                && (window.contains(outcome.at, now) || present.contains(outcome.at, now))
         };
         let listed = self.outcomes.get(&offer).into_iter().flatten().filter(is_counted);
         let mut listed = Vec::from_iter(listed.map(|(outcome, record)| (outcome.at, *record)));
         listed.sort_dyn_by_key(|listed| *listed);
+
+        let mut in_period = Vec::from_iter(listed.iter().map(|(_, record)| *record));
+        listed.retain(|(at, _)| window.contains(*at, now));
 
         let mut missing = Vec::new();
         if let [CapUse { used: Used::Rolling(times), .. }, ..] = self.history.cap_uses.of(cap.cap) {
@@ -346,26 +362,39 @@ impl<'a> Exported<'a> {
         } else {
             // The totals of old impressions all have one time, which is right only for a lifetime.
             let confirmed = self.profile.cap_confirmed(cap.cap, window, now);
-            let total = backfill.map_or(confirmed, |backfill| backfill.total(self.profile, window, now));
+            let total = backfill.map_or(confirmed, |backfill| backfill.total(self.profile, present, now));
             let used = if window == Window::Lifetime || count_on == CountEvent::Decision { total } else { confirmed };
             let unlisted = u32::try_from(used.saturating_sub(listed.len() as u64)).unwrap_or(u32::MAX);
             missing.extend((unlisted > 0).then_some((self.start_of(window), unlisted)));
             listed.truncate(listed.len().saturating_sub(total as usize));
         }
 
-        self.found
-            .summaries
-            .extend(missing.into_iter().map(|(at, count)| (at, Summary::CapUses(offer, cap.cap, count))));
+        for (at, count) in missing {
+            in_period.push(RecordId::Summary(self.found.summaries.len()));
+            self.found.summaries.push((at, Summary::CapUses(offer, cap.cap, count)));
+        }
         for (_, record) in listed {
             self.exempt(record, |from| _ = from.caps.insert((offer, cap.cap)));
         }
+
+        let Some(period) = period else { return };
+        for record in in_period {
+            self.exempt(record, |from| _ = from.periods.insert((offer, cap.cap), period));
+        }
+    }
+
+    /// Returns the running period of a calendar cap's counter and the `present` one, if a change of time zone has set them apart.
+    fn former_period(&self, cap: CapKey, present: Window) -> Option<(Span, Span)> {
+        let [CapUse { used: Used::Calendar(counted, _), .. }, ..] = *self.history.cap_uses.of(cap) else { return None };
+        let Window::Calendar(present) = present else { return None };
+        (counted != present && counted.contains(self.at.now)).then_some((counted, present))
     }
 
     /// Changes the exemptions of a record, or of all lines of its order.
     fn exempt(&mut self, record: RecordId, change: impl Fn(&mut Exemptions)) {
         let records = match record {
             RecordId::Order(hash, _) => Vec::from_iter((0..self.lines[&hash]).map(|line| RecordId::Order(hash, line))),
-            RecordId::Impression(_) | RecordId::Outcome(_) | RecordId::Event(_) => vec![record],
+            RecordId::Impression(_) | RecordId::Outcome(_) | RecordId::Event(_) | RecordId::Summary(_) => vec![record],
         };
         records.into_iter().for_each(|record| change(self.found.exemptions.entry(record).or_default()));
     }

@@ -174,6 +174,7 @@ impl OrderFacts {
 
         let mut facts = self.facts.clone();
         facts.retain(|fact| !is_outranked(fact) && !is_ignored(fact) && !fact.message.is_copy);
+        facts.iter_mut().for_each(|fact| fact.message.reported_by = self.reporter_of(fact));
 
         // The conversion of a redemption is worth whatever its order is.
         let is_of_code = |claim: Claim| matches!(claim.basis, Basis::Redemption(_));

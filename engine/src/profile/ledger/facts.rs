@@ -123,6 +123,8 @@ pub struct Message {
     pub variant: u64,
     /// True for a refund that a merged profile has reported too. It counts nothing, but its key stays known.
     pub is_copy: bool,
+    /// For an imported report: the source for which the reports of the exporting system have counted it.
+    pub reported_by: Option<Source>,
 }
 
 /// The origin of a fact, in rising order of trust.
@@ -261,7 +263,8 @@ impl Source {
         }
     }
 
-    pub(crate) fn is_page(self) -> bool {
+    /// Returns true for a web page, with or without a token.
+    pub fn is_page(self) -> bool {
         self < Source::Import
     }
 }
@@ -387,7 +390,7 @@ impl Fact {
     }
 
     /// Adds what a repeat of this report knows: a larger amount, further metrics, and a claim that counts.
-    fn absorb(&mut self, mut repeat: Fact) {
+    pub(super) fn absorb(&mut self, mut repeat: Fact) {
         self.message.is_purchase |= repeat.message.is_purchase;
 
         let mut priced = Vec::from_iter([&self.message, &repeat.message].into_iter().filter(|of| of.amount.is_some()));

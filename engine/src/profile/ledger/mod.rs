@@ -8,6 +8,7 @@
 
 pub(crate) mod attribution;
 pub mod contribution;
+mod counted_elsewhere;
 pub mod event_log;
 pub mod fact_set;
 pub mod facts;

@@ -80,6 +80,11 @@ impl Backfill {
         self.in_history(listed, profile, window, now).saturating_sub(profile.cap_confirmed(self.cap, window, now))
     }
 
+    /// Returns true if the history has a use in `window`. O(history).
+    pub(crate) fn has_history(&self, profile: &Profile, window: Window, now: Timestamp) -> bool {
+        self.in_history(|| self.impressions(profile, window, now), profile, window, now) > 0
+    }
+
     fn impressions(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
         profile.exposures.count(window, now, |seen: &Exposure| self.counts(seen.offer, seen.placement()))
     }

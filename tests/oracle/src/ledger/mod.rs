@@ -81,6 +81,12 @@ impl Ledger {
         self.entries.retain(|entry| (entry.key, entry.source) != (line.key, Source::Imported));
     }
 
+    /// Returns true if `entry` is a server's order, refund or redemption that a customer still has.
+    pub fn has_purchase_report(&self, entry: Entry) -> bool {
+        let is_purchase = matches!(entry.fact, Fact::Order { .. } | Fact::Refund { .. } | Fact::Redemption { .. });
+        is_purchase && entry.source == Source::Live && self.entries.contains(&entry)
+    }
+
     /// Returns the customers that were not merged into another one.
     pub fn customers(&self) -> BTreeSet<Customer> {
         self.entries.iter().map(|entry| self.resolve(entry.customer)).collect()

@@ -17,12 +17,12 @@ use proffer_engine::keys::{ChannelKey, CustomerId, OfferKey, Revision, TenantId}
 use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::profile::command::measuring::{EventKind, NUMBER_MAX, micros};
 use proffer_engine::profile::command::past::{PastRecord, PastRecords, PastRequest};
-use proffer_engine::profile::command::summary::Exemptions;
-use proffer_engine::profile::ledger::facts::{OrderReport, RefundId};
+use proffer_engine::profile::command::summary::{Exemptions, Summary};
+use proffer_engine::profile::ledger::facts::{OrderReport, RefundId, Source};
 use proffer_engine::profile::ledger::readings::{Export, ExportPosition};
 use proffer_engine::profile::state::merges::Leaving;
 use proffer_engine::profile::state::view::Instant;
-use proffer_engine::time::{DAY_MS, Day, Timestamp};
+use proffer_engine::time::{DAY_MS, Day, Span, Timestamp};
 use proffer_engine::value::{Members, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -36,9 +36,13 @@ use crate::limits::{MERGES_AT_ONCE, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
 use crate::wire::field::{Customer, Name};
 use crate::wire::history::summary::resolve;
-use crate::wire::history::{PastLine, parse_position};
+use crate::wire::history::{CapPeriodLine, PastLine, parse_position};
 use crate::wire::lines::{self, BadLines, Line};
+use crate::wire::opt_outs::parse_time;
 use crate::wire::resolve::find;
+
+/// The longest time until the period of a calendar cap ends: a month, with room for changes of the clock.
+const CAP_PERIOD_MS_MAX: i64 = 32 * DAY_MS;
 
 /// The commands for the lines of an import. Adjacent lines of a customer share a command.
 pub(super) struct Planned {
@@ -49,8 +53,6 @@ pub(super) struct Planned {
     pub(super) skipped: usize,
     /// Warnings about the types of those events.
     pub(super) warnings: BTreeSet<String>,
-    /// The number of lines with `empty` or `movedOrders`. They have no record, but are no repeats.
-    empty_lines: usize,
     aliases: Vec<Alias>,
     moved_orders: Vec<MovedOrders>,
 }
@@ -98,8 +100,8 @@ pub(super) fn plan(
     Planned { under: Some(ctx.view.revision), ..planner.planned }
 }
 
-/// Writes the records of `lines`, and returns the number of new ones. Plans them again if the catalog has changed, because
-/// the same import may have created their offers.
+/// Writes the records of `lines`, and returns the number of lines that have changed something. Plans them again if the
+/// catalog has changed, because the same import may have created their offers.
 pub(super) async fn write(
     ctx: &RequestContext,
     mut planned: Planned,
@@ -113,7 +115,7 @@ pub(super) async fn write(
         bad.into_result()?;
     }
     let written = ctx.handle().import_history(ctx.tenant(), planned.commands, ctx.deadline).await;
-    let records = written.map_err(|error| part_written(error, kind, lines))?;
+    let mut changed = written.map_err(|error| part_written(error, kind, lines))?;
 
     // One refused merge must not keep the others from being made.
     let mut failure = None;
@@ -123,6 +125,7 @@ pub(super) async fn write(
         // Concurrent merges of one person's ids can cancel each other, so a conflict gets a second try by itself.
         for (alias, result) in aliases.iter().zip(merged) {
             let result = if let Err(Problem::Conflict { .. }) = result { alias.merge(ctx).await } else { result };
+            changed += usize::from(matches!(result, Ok(true)));
             failure = failure.or(result.err());
         }
     }
@@ -130,19 +133,20 @@ pub(super) async fn write(
     // These come after the merges, so that the orders of an alias follow its person.
     for some in planned.moved_orders.chunks(MERGES_AT_ONCE) {
         let imported = join_all(some.iter().map(|orders| orders.import(ctx))).await;
+        changed += imported.iter().filter(|result| matches!(result, Ok(true))).count();
         failure = failure.or(imported.into_iter().find_map(Result::err).map(Problem::from));
     }
-    failure.map_or(Ok(records + planned.empty_lines), Err)
+    failure.map_or(Ok(changed), Err)
 }
 
 impl Alias {
-    /// Merges the id into its customer, unless this tenant knows something later about either.
-    async fn merge(&self, ctx: &RequestContext) -> Result<(), Problem> {
+    /// Merges the id into its customer, unless this tenant knows something later about either. Returns true if it did.
+    async fn merge(&self, ctx: &RequestContext) -> Result<bool, Problem> {
         let handle = ctx.handle();
         let call = Call::until(ctx.deadline);
         for id in [&self.id, &self.customer] {
             if handle.predates_erasure(ctx.tenant(), id, self.merged_at, call).await? {
-                return Ok(());
+                return Ok(false);
             }
         }
 
@@ -152,7 +156,7 @@ impl Alias {
         let has_ended =
             link.is_some_and(|link| matches!(link.leaving, Leaving::Unlinked { at, .. } if self.merged_at < at));
         if found.customer != self.id || has_ended {
-            return Ok(());
+            return Ok(false);
         }
 
         match handle.merge_profiles(ctx.tenant(), &self.customer, &self.id, call).await {
@@ -160,7 +164,7 @@ impl Alias {
                 let message = format!("the records were written, but not the alias in line {}: {reason}", self.line);
                 Err(Problem::Conflict { message, faults: Vec::new() })
             }
-            merged => Ok(merged?),
+            merged => Ok(merged.map(|()| true)?),
         }
     }
 }
@@ -252,7 +256,6 @@ impl<'a> Planner<'a> {
                 under: None,
                 skipped: 0,
                 warnings: BTreeSet::new(),
-                empty_lines: 0,
                 aliases: Vec::new(),
                 moved_orders: Vec::new(),
             },
@@ -276,7 +279,6 @@ impl<'a> Planner<'a> {
         let at = self.time(&line, faults);
         if !line.moved_orders.is_empty() {
             self.planned.moved_orders.push(MovedOrders::read(line, at?.0, &self.exporter, faults)?);
-            self.planned.empty_lines += 1;
             return Some(());
         }
 
@@ -354,11 +356,16 @@ impl<'a> Planner<'a> {
             ("mergedInto", line.merged_into.is_some() && !line.empty),
             ("movedTo", line.moved_to.is_some()),
             ("exemptCaps", !line.exempt_caps.is_empty() && position.is_none()),
+            ("capPeriods", !line.cap_periods.is_empty() && position.is_none()),
             ("exemptMetrics", !line.exempt_metrics.is_empty() && position.is_none()),
         ];
         for (field, _) in of_exports.into_iter().filter(|(_, is_misplaced)| *is_misplaced) {
             faults.add_at(field, "applies only to the lines on which an export has written it; remove it");
         }
+
+        let reported_by = reporter_of(&line, order.as_ref(), faults);
+        let capped = if let Some(Summary::CapUses(offer, ..)) = summary { Some(offer) } else { offer };
+        let exemptions = self.exemptions(&line, capped, faults);
 
         let (at, day) = at?;
         let kind = kind?;
@@ -393,7 +400,8 @@ impl<'a> Planner<'a> {
         // The hashes have keys, because a line can name an offer by id or by name. They lack the customer, whose id changes in a merge.
         let subject = (id, line.order_id.is_some(), &line.outcome, &line.event_type, offer);
         let amount = (line.value, line.currency, line.converted_value);
-        let details = (amount, &line.properties, line.withheld, &line.summary, &line.exempt_caps, &line.exempt_metrics);
+        let of_export = (&line.exempt_caps, &line.exempt_metrics, &line.cap_periods, reported_by);
+        let details = (amount, &line.properties, line.withheld, &line.summary, of_export);
         let content = xxh3_64(&codec::encode(&(at, day, category, creative, channel, placement, details)));
         let mut digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some((content, line.occurrence)))));
         if let Some(order) = &order {
@@ -422,7 +430,7 @@ impl<'a> Planner<'a> {
         let properties = &properties;
         let withheld = line.withheld;
         let has_more = value.is_some() || line.currency.is_some() || !properties.is_empty() || category.is_some();
-        let is_exempt = !line.exempt_caps.is_empty() || !line.exempt_metrics.is_empty();
+        let is_exempt = !(line.exempt_caps.is_empty() && line.exempt_metrics.is_empty() && line.cap_periods.is_empty());
         let is_plain = id.is_none() && day.is_none() && line.occurrence == 1 && !has_more && !is_exempt;
         let request = PastRequest {
             digest,
@@ -433,6 +441,7 @@ impl<'a> Planner<'a> {
             position,
             is_deleted: line.deleted,
             had_history: line.had_history && line.empty,
+            is_empty_history: line.empty && line.merged_into.is_none(),
             at,
             day,
             order,
@@ -445,13 +454,14 @@ impl<'a> Planner<'a> {
             value,
             properties,
             withheld,
+            reported_by,
         };
         let mut record = PastRecord::plan(catalog, request, &self.now);
-        record.exempt(&self.exemptions(&line, offer));
         if let Some(summary) = summary {
             record.summarize(catalog, summary, &self.now);
         }
-        self.planned.empty_lines += usize::from(line.empty);
+        record.exempt(&exemptions, self.now.now);
+
         let customer = CustomerId(line.customer_id.0);
         let alias =
             |into: Customer| Alias { line: number, id: customer.clone(), customer: CustomerId(into.0), merged_at: at };
@@ -460,14 +470,24 @@ impl<'a> Planner<'a> {
         Some(())
     }
 
-    /// Resolves the caps and metrics that must not count the line. One that this tenant lacks counts nothing anyway.
-    fn exemptions(&self, line: &PastLine, offer: Option<OfferKey>) -> Exemptions {
+    /// Resolves the caps and metrics that must not count the line, and the periods of caps. A cap or a metric that this
+    /// tenant lacks counts nothing anyway.
+    fn exemptions(&self, line: &PastLine, offer: Option<OfferKey>, faults: &mut Faults) -> Exemptions {
         let is_listed = |names: &[Name], name: &str| names.iter().any(|listed| *listed.0 == *name);
         let mut exemptions = Exemptions::default();
 
         if let Some(offer) = offer.filter(|_| !line.exempt_caps.is_empty()) {
             let caps = self.catalog.caps(offer).iter().filter(|cap| is_listed(&line.exempt_caps, &cap.key));
             exemptions.caps.extend(caps.map(|cap| (offer, cap.cap)));
+        }
+        for given in &line.cap_periods {
+            let Some(period) = period_of(given, self.now.now) else {
+                faults.add_at("capPeriods", "must have the times that the export has written");
+                continue;
+            };
+            let Some(offer) = offer else { continue };
+            let cap = self.catalog.caps(offer).iter().find(|cap| *cap.key == *given.cap.0);
+            exemptions.periods.extend(cap.map(|cap| ((offer, cap.cap), period)));
         }
         if !line.exempt_metrics.is_empty() {
             let metrics = self.catalog.metrics().iter().filter(|row| is_listed(&line.exempt_metrics, &row.body.name));
@@ -541,6 +561,27 @@ fn position_of(line: &PastLine, faults: &mut Faults) -> Option<ExportPosition> {
         faults.add_at("exportPosition", "must be the text that the export has written");
     }
     position
+}
+
+/// Returns the period of a cap; `None` if it is malformed or empty, or ends too long after `now`.
+fn period_of(given: &CapPeriodLine, now: Timestamp) -> Option<Span> {
+    let period = Span { from: parse_time(&given.from.0)?, until: parse_time(&given.until.0)? };
+    (period.from < period.until && period.until <= now.plus_ms(CAP_PERIOD_MS_MAX)).then_some(period)
+}
+
+/// Returns the source for which the old system's reports have counted the line's `order`.
+fn reporter_of(line: &PastLine, order: Option<&OrderReport>, faults: &mut Faults) -> Option<Source> {
+    let source = match &*line.reported_by.as_ref()?.0 {
+        "server" => Source::Server,
+        "page" => Source::Token,
+        _ => {
+            faults.add_at("reportedBy", "must be \"server\" or \"page\"");
+            return None;
+        }
+    };
+
+    // A table has the column in all of its rows.
+    order.filter(|order| order.refund.is_none()).map(|_| source)
 }
 
 /// Returns the amount of a line that has its own exchange rate.

@@ -1,5 +1,7 @@
 //! Imports the orders that merged ids remember, so that the law "Once per id" outlasts a move (docs/adr/0079).
 
+use std::collections::HashSet;
+
 use proffer_cluster::requests::Call;
 use proffer_cluster::types::error::Error;
 use proffer_engine::fields::fault::Faults;
@@ -48,16 +50,33 @@ impl MovedOrders {
     }
 
     /// Has the id remember the orders, unless this tenant knows something later about it.
-    pub(super) async fn import(&self, ctx: &RequestContext) -> Result<(), Error> {
+    /// Returns true if the id lacked one of them.
+    pub(super) async fn import(&self, ctx: &RequestContext) -> Result<bool, Error> {
         let handle = ctx.handle();
         if handle.predates_erasure(ctx.tenant(), &self.id, self.exported_at, Call::until(ctx.deadline)).await? {
-            return Ok(());
+            return Ok(false);
         }
+
+        let known = self.remembered(ctx).await?;
+        let is_new = self.orders.iter().any(|(hash, until)| ctx.now() < *until && !known.contains(hash));
 
         let holder = Sharing { given_to: Vec::from_iter(self.holder.clone()), inherited_from: None };
         let latest = ctx.now().plus_ms(ctx.view.catalog.quotas().history_ms());
         let left = LeftBehind::of_orders(self.orders.iter().map(|&(hash, until)| (hash, until.min(latest))).collect());
 
-        handle.import_left_behind(ctx.tenant(), (&self.id, holder), left, ctx.deadline).await
+        handle.import_left_behind(ctx.tenant(), (&self.id, holder), left, ctx.deadline).await?;
+        Ok(is_new)
+    }
+
+    /// Returns the hashes of the orders that the id remembers now.
+    async fn remembered(&self, ctx: &RequestContext) -> Result<HashSet<u64>, Error> {
+        let found = ctx.handle().find_profile(ctx.tenant(), &self.id, ctx.deadline).await?;
+        let orders = if found.customer == self.id {
+            let history = found.profile.as_ref().and_then(|profile| profile.interactions.as_ref());
+            history.map(|history| history.merges.moved_orders().to_vec()).unwrap_or_default()
+        } else {
+            ctx.handle().moved_orders(ctx.tenant(), (&self.id, &found.customer), ctx.deadline).await?
+        };
+        Ok(orders.iter().map(|order| order.hash).collect())
     }
 }

@@ -404,8 +404,13 @@ async fn move_tenant(shop: &Shop, files: [&str; 2]) -> Shop {
     let lines: Value = serde_json::from_str(&text).unwrap();
 
     let moved = Shop::open().await;
-    for file in files.repeat(2) {
-        moved.import(json!({file: lines[file]})).await;
+    for is_repeat in [false, true] {
+        for file in files {
+            let answer = moved.import(json!({file: lines[file]})).await;
+            if file == "history" {
+                assert_eq!(answer["kinds"][0]["unchanged"] == history.len(), is_repeat, "{answer}");
+            }
+        }
     }
     moved
 }
