@@ -8,8 +8,19 @@ use crate::cli::import::cell::number::is_digits;
 /// Invisible guard characters: tab, zero-width space, zero-width non-joiner, direction marks and byte order mark.
 const INVISIBLE: [char; 8] = ['\t', '\u{200b}', '\u{200c}', '\u{200e}', '\u{202a}', '\u{202c}', '\u{202d}', '\u{feff}'];
 
+/// Returns true if the cell starts and ends with an ASCII letter or digit, as most do. Such a cell has no guard.
+pub(super) fn has_plain_ends(cell: &str) -> bool {
+    let bytes = cell.as_bytes();
+    [bytes.first(), bytes.last()].into_iter().all(|end| end.is_some_and(u8::is_ascii_alphanumeric))
+}
+
 /// Returns the value inside a spreadsheet's text guard, such as `="007"` or `'007`, or `None` if the cell has no guard.
+#[inline]
 pub(super) fn strip(cell: &str) -> Option<Cow<'_, str>> {
+    if has_plain_ends(cell) { None } else { strip_marks(cell) }
+}
+
+fn strip_marks(cell: &str) -> Option<Cow<'_, str>> {
     if cell.starts_with(INVISIBLE) || cell.ends_with(INVISIBLE) {
         let inner = cell.trim_matches(|letter: char| letter.is_whitespace() || INVISIBLE.contains(&letter));
         return Some(value(inner));

@@ -77,7 +77,9 @@ impl Template {
                         cell => cell,
                     };
                     let is_list = key == b"\"value\":" && self.compares_with_list(cells);
-                    faults.extend(column.write(cell, is_list, out).err());
+                    if let Err(fault) = column.write(cell, is_list, out) {
+                        faults.push(fault);
+                    }
 
                     if column.conversion.to == Type::List && !following.is_empty() {
                         let mut items: Vec<Value> = serde_json::from_slice(&out[value_start..]).unwrap_or_default();

@@ -1,8 +1,10 @@
 //! The first pass over a table. It notes the types and notations that occur in each column.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
+
+use hashbrown::HashSet;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::cell::{NULL, Type, answer, is_formula_error};
 use super::declared::plain;
@@ -10,7 +12,7 @@ use super::guard;
 use super::list::{self, Signs};
 use super::options::Options;
 use super::source::Reader;
-use crate::cli::import::cell::date::{DateOrder, WrittenDate};
+use crate::cli::import::cell::date::{self, DateOrder, WrittenDate};
 use crate::cli::import::cell::number::{self, Decimal};
 use crate::cli::import::source::records::Header;
 
@@ -102,7 +104,7 @@ impl Survey {
             |name: &String| options.columns.iter().any(|(column, field)| column == name && is_id(field));
         let ids = header.names.iter().position(is_mapped_to_id).or_else(|| header.names.iter().position(is_id));
 
-        let hasher = RandomState::new();
+        // The set has only hashes, so that it copies no id.
         let mut seen = HashSet::new();
         let mut above = String::new();
         while header.advance(&mut records)? {
@@ -111,7 +113,7 @@ impl Survey {
                 && let Some(id) = cells.get(index)
                 && surveys[index].repeated.is_none()
                 && seen.len() <= IDS_MAX
-                && !seen.insert(hasher.hash_one(guard::code(id)))
+                && !seen.insert(xxh3_64(guard::code(id).as_bytes()))
             {
                 surveys[index].repeated = Some(Sample { line: records.line, cell: (*id).to_owned() });
             }
@@ -144,8 +146,8 @@ impl Survey {
         let sample = || Sample { line, cell: cell.to_owned() };
         let found = Type::of(cell);
         self.types.entry(if is_guarded { Type::Text } else { found }).or_insert_with(|| (0, sample())).0 += 1;
-        // Everything below is about punctuation.
-        if cell.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b' ') {
+        // Everything below is about punctuation that can have several meanings.
+        if cell.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b' ') || date::is_iso(cell) {
             return;
         }
 

@@ -11,6 +11,19 @@ pub(crate) enum DateOrder {
     Mdy,
 }
 
+/// Returns true for a valid date such as `2026-12-24`, which needs no conversion.
+pub(crate) fn is_iso(cell: &str) -> bool {
+    let &[y1, y2, y3, y4, b'-', m1, m2, b'-', d1, d2] = cell.as_bytes() else { return false };
+    let digits = [y1, y2, y3, y4, m1, m2, d1, d2];
+    if !digits.iter().all(u8::is_ascii_digit) {
+        return false;
+    }
+
+    let [y1, y2, y3, y4, m1, m2, d1, d2] = digits.map(|digit| (digit - b'0') as i8);
+    let year = i16::from(y1 * 10 + y2) * 100 + i16::from(y3 * 10 + y4);
+    Date::new(year, m1 * 10 + m2, d1 * 10 + d2).is_ok()
+}
+
 /// A cell that has the form of a date. The date may be invalid, such as February 31.
 pub(crate) struct WrittenDate<'a> {
     /// The year, if it is written with four digits.
@@ -86,4 +99,20 @@ fn parse_time(text: &str) -> Option<Time> {
     let text = text.replace([' ', '\u{202f}'], "");
     let formats = if text.ends_with(['m', 'M']) { ["%I:%M:%S%p", "%I:%M%p"] } else { ["%H:%M:%S%.f", "%H:%M"] };
     formats.into_iter().find_map(|format| Time::strptime(format, &text).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_iso_date_is_exactly_one_that_the_conversion_leaves_as_it_is() {
+        for year in [0, 1900, 2024, 2027, 9999] {
+            for (month, day) in (0..15).flat_map(|month| (0..34).map(move |day| (month, day))) {
+                let cell = format!("{year:04}-{month:02}-{day:02}");
+                let converted = WrittenDate::parse(&cell).and_then(|date| date.to_iso(DateOrder::Dmy).ok());
+                assert_eq!(is_iso(&cell), converted.as_ref() == Some(&cell), "{cell}");
+            }
+        }
+    }
 }

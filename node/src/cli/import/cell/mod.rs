@@ -31,6 +31,8 @@ const BOOLEANS: [(&str, &str); 14] = [
     ("pravda", "nepravda"),
     ("истина", "ложь"),
 ];
+/// The length of the longest of those words, in bytes.
+const BOOLEAN_BYTES_MAX: usize = "истина".len();
 /// The error values of failed spreadsheet formulas, without their trailing `!` or `?`.
 const ERRORS: [&str; 12] =
     ["#N/A", "#NV", "#N/D", "#REF", "#BEZUG", "#VALUE", "#WERT", "#VALEUR", "#DIV/0", "#NAME", "#NUM", "#ZAHL"];
@@ -54,12 +56,15 @@ impl Type {
     /// Infers the type of a non-empty cell from its text alone.
     pub fn of(cell: &str) -> Type {
         let is_number = || {
-            let is_code = cell.contains(['e', 'E']) || (cell.len() > DIGITS_MAX && number::is_digits(cell));
+            let has_exponent = cell.bytes().any(|byte| matches!(byte, b'e' | b'E'));
+            let is_code = has_exponent || (cell.len() > DIGITS_MAX && number::is_digits(cell));
             !is_code && [Decimal::Point, Decimal::Comma].into_iter().any(|mark| number::parse(cell, mark).is_some())
         };
         match cell.as_bytes().first() {
+            Some(b'0'..=b'9') if date::is_iso(cell) => Type::Date,
             Some(b'0'..=b'9' | b'-') if is_number() => Type::Number,
             Some(b'0'..=b'9') if WrittenDate::parse(cell).is_some() => Type::Date,
+            Some(b'0'..=b'9') => Type::Text,
             Some(b'[') if is_json(cell) => Type::List,
             Some(b'{') if is_json(cell) => Type::Object,
             // Danish for true, and a color in English.
@@ -90,8 +95,15 @@ fn is_json(cell: &str) -> bool {
 }
 
 fn boolean(cell: &str, words: &[(&str, &str)]) -> Option<bool> {
+    if cell.len() > BOOLEAN_BYTES_MAX {
+        return None;
+    }
+
     let lower = (!cell.is_ascii()).then(|| cell.to_lowercase());
-    let is = |word: &str| lower.as_deref().unwrap_or(cell).eq_ignore_ascii_case(word);
+    let cell = lower.as_deref().unwrap_or(cell);
+    // The first letter rules out most words at once.
+    let first = cell.bytes().next().map(|byte| byte.to_ascii_lowercase());
+    let is = |word: &str| word.bytes().next() == first && cell.eq_ignore_ascii_case(word);
     words.iter().find(|(yes, no)| is(yes) || is(no)).map(|(yes, _)| is(yes))
 }
 
@@ -129,6 +141,7 @@ impl Conversion {
                 let is_true = answer(cell).ok_or_else(mismatch)?;
                 out.extend_from_slice(if is_true { b"true" } else { b"false" });
             }
+            Type::Date if date::is_iso(cell) => write_text(cell, out),
             Type::Date => write_text(&WrittenDate::parse(cell).ok_or_else(mismatch)?.to_iso(self.order)?, out),
             Type::List | Type::Object if Type::of(cell) == self.to => write_json(cell, out),
             Type::List => self.write_list(cell, out)?,
@@ -178,7 +191,14 @@ impl Conversion {
 }
 
 pub(super) fn write_text(text: &str, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, text).expect("text can be written to memory");
+    let needs_escape = |byte: u8| byte < b' ' || byte == b'"' || byte == b'\\';
+    if text.bytes().any(needs_escape) {
+        return serde_json::to_writer(out, text).expect("text can be written to memory");
+    }
+
+    out.push(b'"');
+    out.extend_from_slice(text.as_bytes());
+    out.push(b'"');
 }
 
 fn write_json(json: &str, out: &mut Vec<u8>) {

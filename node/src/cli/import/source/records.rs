@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io::BufRead;
+use std::ops::Range;
 
 use anyhow::{anyhow, bail, ensure};
 use proffer_engine::collections::SortDyn;
@@ -205,8 +206,9 @@ pub(crate) struct Records {
     pub line: usize,
     /// The original bytes of the current record.
     pub raw: Vec<u8>,
-    /// The unquoted cells of the current record, concatenated.
+    /// The unquoted cells of the current record, with a separator between each two.
     text: Vec<u8>,
+    /// The offset in `text` at which each cell ends.
     ends: Vec<usize>,
     has_stray_quote: bool,
     /// The `--group-by` value of the last record that matched `--where`.
@@ -222,7 +224,7 @@ impl Records {
     /// Moves to the next record that is not empty. Returns false at the end.
     pub fn advance(&mut self) -> anyhow::Result<bool> {
         while self.read_record()? {
-            if !self.text.trim_ascii().is_empty() || self.has_stray_quote {
+            if self.has_stray_quote || self.ranges().any(|cell| !self.text[cell].trim_ascii().is_empty()) {
                 return Ok(true);
             }
         }
@@ -259,10 +261,15 @@ impl Records {
 
     /// Splits a record without quotes into cells. Each cell keeps its surrounding spaces, which [`Records::cells`] trims.
     fn split_unquoted(&mut self) {
-        for cell in self.raw.split(|byte| *byte == self.separator) {
-            self.text.extend_from_slice(cell);
-            self.ends.push(self.text.len());
-        }
+        self.text.extend_from_slice(&self.raw);
+        self.ends.extend(memchr::memchr_iter(self.separator, &self.raw));
+        self.ends.push(self.text.len());
+    }
+
+    /// Returns the place of each cell in `text`.
+    fn ranges(&self) -> impl Iterator<Item = Range<usize>> {
+        let mut start = 0;
+        self.ends.iter().map(move |&end| std::mem::replace(&mut start, end + 1)..end)
     }
 
     /// Splits the raw bytes from this offset into cells.
@@ -276,6 +283,7 @@ impl Records {
                 }
                 _ if byte == self.separator => {
                     self.ends.push(self.text.len());
+                    self.text.push(byte);
                     State::Start
                 }
                 (State::Start, b'"') => State::Quoted,
@@ -337,16 +345,19 @@ impl Records {
         let text = str::from_utf8(&self.text).map_err(|_| fault)?;
 
         let mut cells = Vec::with_capacity(self.ends.len());
-        let mut start = 0;
-        for &end in &self.ends {
-            // A tab beside a value stays, because it is a text guard.
-            let cell = text
-                .get(start..end)
-                .ok_or(fault)?
-                .trim_matches(|letter: char| letter.is_whitespace() && letter != '\t');
-            cells.push(if cell.trim_start().is_empty() { "" } else { cell });
-            start = end;
+        for range in self.ranges() {
+            cells.push(trim(text.get(range).ok_or(fault)?));
         }
         Ok(cells)
     }
+}
+
+/// Removes the spaces around a cell. A tab beside a value stays, because it is a text guard.
+fn trim(cell: &str) -> &str {
+    if guard::has_plain_ends(cell) {
+        return cell;
+    }
+
+    let cell = cell.trim_matches(|letter: char| letter.is_whitespace() && letter != '\t');
+    if cell.trim_start().is_empty() { "" } else { cell }
 }
