@@ -86,14 +86,17 @@ impl BadLines {
     }
 }
 
-/// Parses an NDJSON body. Lines that are not JSON objects go to `bad`. Calls `pace` before each line. O(bytes).
+/// Parses an NDJSON body. Lines that are not JSON objects go to `bad`. Calls `pace` regularly. O(bytes).
 pub fn read(body: &[u8], bad: &mut BadLines, pace: &dyn Fn()) -> Vec<Line> {
     let mut lines = Vec::new();
     split(body, bad, pace, |number, text, bad| lines.extend(parse(number, text, bad)));
     lines
 }
 
-/// Passes the number and the text of each line that is not blank to `take`. Calls `pace` before each line.
+/// The bytes between two checks for a pause. Each check reads the clock.
+const PACE_BYTES: usize = 2_048;
+
+/// Passes the number and the text of each line that is not blank to `take`. Calls `pace` regularly.
 pub fn split<'b>(
     body: &'b [u8],
     bad: &mut BadLines,
@@ -102,6 +105,7 @@ pub fn split<'b>(
 ) {
     let mut count = 0;
     let mut start = 0;
+    let mut next_pace = 0;
     for (end, number) in memchr::memchr_iter(b'\n', body).chain([body.len()]).zip(1..) {
         let text = &body[std::mem::replace(&mut start, end + 1)..end];
         if text.iter().all(u8::is_ascii_whitespace) {
@@ -116,7 +120,10 @@ pub fn split<'b>(
             );
             break;
         }
-        pace();
+        if end >= next_pace {
+            pace();
+            next_pace = end + PACE_BYTES;
+        }
         count += 1;
         take(number, text, bad);
     }

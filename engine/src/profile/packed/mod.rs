@@ -18,12 +18,11 @@ const VARINT_BYTES_MAX: usize = 10;
 /// Appends a number as a varint of Protocol Buffers. bincode's own varint takes 3 bytes from 251, and 5 from 65,536.
 #[inline]
 fn write_varint(number: impl VarInt, bytes: &mut Vec<u8>) {
-    let mut buffer = [0; VARINT_BYTES_MAX];
-    let length = number.encode_var(&mut buffer);
-
-    // Copying a fixed length needs no call.
-    bytes.extend_from_slice(&buffer);
-    bytes.truncate(bytes.len() - (VARINT_BYTES_MAX - length));
+    // The number is encoded in place, because copying bytes that were just written one by one stalls the processor.
+    let start = bytes.len();
+    bytes.extend_from_slice(&[0; VARINT_BYTES_MAX]);
+    let length = number.encode_var(&mut bytes[start..]);
+    bytes.truncate(start + length);
 }
 
 /// Reads a varint, and advances `bytes` past it. Returns `None` at the end, and for damaged bytes.

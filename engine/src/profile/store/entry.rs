@@ -156,6 +156,13 @@ impl StoredEntry {
         }
     }
 
+    /// Returns a key that sorts like [`StoredEntry::id`]. Its number has the first bytes of the id, which decide most comparisons.
+    pub(super) fn sort_key(&self) -> (u32, u64, &[u8]) {
+        let (tenant, customer) = self.id();
+        let start = std::array::from_fn(|index| customer.get(index).copied().unwrap_or(0));
+        (tenant, u64::from_be_bytes(start), customer)
+    }
+
     pub(super) fn tenant(&self) -> u32 {
         self.id().0
     }

@@ -390,7 +390,7 @@ impl ShardState {
         let entries = || self.chunks.get(slot).into_iter().flat_map(|chunk| &chunk.table);
         prefetch(entries().map(StoredEntry::first_byte));
 
-        let mut by_id = Vec::from_iter(entries().map(|entry| (entry.id(), entry)));
+        let mut by_id = Vec::from_iter(entries().map(|entry| (entry.sort_key(), entry)));
         by_id.sort_unstable_by_key(|(id, _)| *id);
         by_id.into_iter().map(|(_, entry)| entry).collect()
     }
