@@ -7,7 +7,7 @@ use proffer_fuzz::{Choices, soak};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::orders::export;
+use super::orders::{complete_order, export};
 use super::refunds::{event, outcome, with};
 use super::{NOTHING, Shop, names};
 
@@ -387,6 +387,48 @@ async fn an_order_that_is_reported_again_after_a_move_is_a_repeat() {
     assert_eq!(new.report("respond", order("2", 30)).await["repeat"], false);
     assert_eq!(week(&new).await, 30);
     assert_eq!(totals(&new).await, json!([1.0, 1.0, 30.0, 1]));
+}
+
+/// Returns the line of an order for the offer `A` that a server has reported to the old system a month ago.
+fn counted_order() -> Value {
+    json!({"customerId": "ann", "timestamp": "2026-05-01T09:00:00Z", "outcome": "conversion", "offerId": "A",
+        "orderId": "1", "value": 80, "reportedBy": "server"})
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exported_order_keeps_its_time_and_its_revenue_when_it_comes_by_another_route_or_for_another_offer() {
+    let shop = Shop::with_cap(json!({"scope": "global", "limit": 9, "countOn": "conversion"})).await;
+    shop.post("offers", json!({"id": "b", "name": "B", "status": "active"})).await;
+    let metric = |name, outcomes: &[&str]| json!({"name": name, "outcomes": outcomes, "events": ["Order Completed"], "per": {"hours": 48}});
+    shop.import(json!({"behavioral-metrics": [metric("events", &[]), metric("orders", &["conversion"])]})).await;
+    shop.import(json!({"history": [counted_order()]})).await;
+
+    complete_order(&shop, "ann", json!({"total": 80, "promotion_id": "A"})).await;
+    assert_eq!(totals(&shop).await, json!([0.0, 0.0, 0.0, 0]));
+
+    let other =
+        json!({"customerId": "ann", "offerId": "B", "outcome": "conversion", "orderId": "1", "conversionValue": 80});
+    shop.report("respond", other).await;
+    assert_eq!(totals(&shop).await, json!([1.0, 1.0, 0.0, 0]));
+    assert_eq!(shop.get("profiles/ann").await["metrics"], json!({"events": 0, "orders": 0}));
+
+    let without_id = with(counted_order(), json!({"orderId": null}));
+    assert!(shop.refused("POST", "import", json!({"history": [without_id]})).await.contains("reportedBy"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_coupon_of_an_exported_order_converts_once_a_merge_shows_an_earlier_contact() {
+    for (seen_at, expected) in [("2026-05-01T08:00:00Z", [1.0, 80.0]), ("2026-05-01T10:00:00Z", [0.0, 0.0])] {
+        let shop = Shop::with_cap(json!({"scope": "global", "limit": 9, "countOn": "conversion"})).await;
+        shop.post("code-pools", json!({"name": "Spring", "offerId": "A", "kind": "shared", "code": "SPRING"})).await;
+        let purchase = with(counted_order(), json!({"outcome": null, "offerId": null, "type": "Order Completed"}));
+        let view = json!({"customerId": "lead", "timestamp": seen_at, "outcome": "impression", "offerId": "A"});
+        shop.import(json!({"history": [purchase, view]})).await;
+
+        complete_order(&shop, "ann", json!({"total": 80, "coupon": "SPRING"})).await;
+        shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+        assert_eq!(totals(&shop).await.as_array().unwrap()[1..3], expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -34,7 +34,8 @@ impl<L: StateReader> Draft<'_, L> {
         seen: Option<OfferKey>,
     ) -> Vec<(Claim, Micros)> {
         let Some(at) = order.received_at else { return Vec::new() };
-        let has_server = order.leading_report().is_some_and(|report| report.source == Source::Server);
+        let has_server = order.leading_report().is_some_and(|report| report.source == Source::Server)
+            || order.exported_purchase(Source::Server).is_some();
         let has_live_support = |profile: &Profile, candidate: &Candidate| match candidate.claim.basis {
             Basis::Redemption(_) => has_server,
             Basis::Named | Basis::Mention => {
@@ -172,7 +173,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let follows_order = candidate.is_redemption();
-        let report = order.leading_report()?;
+        let report = order.leading_report().or_else(|| order.exported_purchase(Source::Token))?;
         let reported_at = report.at;
         let mut message = candidate.message;
         let value = if follows_order { order.balance().amount } else { message.amount };
@@ -369,7 +370,15 @@ impl Profile {
     /// Returns true if a server makes the claim, and an imported impression of its offer came by time `at`.
     fn has_imported_support(&self, candidate: &Candidate, at: Timestamp) -> bool {
         let Claim { shown, origin, .. } = candidate.claim;
-        origin.source == Trust::Key && self.has_imported_impression(shown.offer, at)
+        if origin.source != Trust::Key || !self.has_imported_impression(shown.offer, at) {
+            return false;
+        }
+
+        // An export also lists the impression that an order has implied, at that order's time. It is only a guess.
+        let orders = self.interactions.iter().flat_map(|history| history.orders.iter());
+        let guessed = BTreeSet::from_iter(orders.flat_map(|order| order.times_of_exported_claims(shown.offer)));
+        let mut earlier = self.exposures.of_offer(shown.offer).filter(|seen| seen.is_imported() && seen.at() <= at);
+        earlier.any(|seen| !guessed.contains(&seen.at()))
     }
 
     pub(super) fn has_imported_impression(&self, offer: OfferKey, at: Timestamp) -> bool {

@@ -88,18 +88,21 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(OrderError::OrderFull);
         }
 
-        if fact.is_live() && !is_exported && fact.is_outcome() && !order.is_refund() && !after.is_redemption() {
+        if fact.is_live() && fact.is_outcome() && !order.is_refund() && !after.is_redemption() {
+            let is_first = before.received_at.is_none();
+            after.is_exported |= is_first && before.exported_purchase(fact.source).is_some();
+
             // A page can invent orders at will.
-            if fact.source.is_page()
-                && before.received_at.is_none()
-                && history.page_orders_on(self.day) >= PAGE_ORDERS_PER_DAY
-            {
+            let is_new = is_first && !after.is_exported;
+            if fact.source.is_page() && is_new && history.page_orders_on(self.day) >= PAGE_ORDERS_PER_DAY {
                 return Err(OrderError::TooManyFromPages);
             }
 
             after.provisional.retain(|known| fact.claim.is_none_or(|named| named.subject() != known.claim.subject()));
             after.received_at = Some(before.arrival(fact.source, fact.stated_at(), self.now()));
-            self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);
+            if !after.is_exported {
+                self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);
+            }
         }
 
         let mut answer = answer_to(fact, is_known_refund, &before, &after);
@@ -408,7 +411,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
 
             // One id may have been enrolled, while the other has ordered.
-            let report = after.leading_report().filter(|_| !after.is_redemption());
+            let report = after.leading_report().filter(|_| !after.is_redemption() && !after.is_exported);
             if let Some((report, experiments)) = report.zip(profile.experiments()) {
                 // An order that an experiment has counted has passed the limit of its address.
                 let is_excess = after.is_excess && after.experiments.is_empty();

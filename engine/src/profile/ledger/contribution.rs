@@ -206,6 +206,9 @@ pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
     }
     if !order.is_redemption() {
         counts.add_purchase(order.facts.iter(), &order.experiments, order.origin);
+        if order.has_earned_elsewhere() {
+            counts.lines.iter_mut().for_each(|line| line.revenue = Micros(0));
+        }
         return counts;
     }
 
@@ -262,17 +265,17 @@ impl Contribution {
 /// Returns the reports that no more trusted one outranks. An event that only mentions its order, as one about shipping does,
 /// outranks only its own type, and such events from pages.
 fn most_trusted<'a>(mut reports: Vec<&'a Fact>) -> Vec<&'a Fact> {
-    let of_all = reports.iter().map(|report| report.source).max();
-    let of_outcomes = reports.iter().filter(|report| report.is_outcome()).map(|report| report.source).max();
+    let of_all = reports.iter().map(|report| report.rank()).max();
+    let of_outcomes = reports.iter().filter(|report| report.is_outcome()).map(|report| report.rank()).max();
     let mut by_type: BTreeMap<&'a str, Source> = BTreeMap::new();
     for &report in &reports {
-        let best = by_type.entry(report.message.name.as_str()).or_insert(report.source);
-        *best = report.source.max(*best);
+        let best = by_type.entry(report.message.name.as_str()).or_insert(report.rank());
+        *best = report.rank().max(*best);
     }
 
     reports.retain(|report| {
         let needed = if report.source.is_page() && !report.is_outcome() { of_all } else { of_outcomes };
-        Some(report.source) >= needed && by_type.get(report.message.name.as_str()) == Some(&report.source)
+        Some(report.rank()) >= needed && by_type.get(report.message.name.as_str()) == Some(&report.rank())
     });
     reports
 }
@@ -505,7 +508,7 @@ impl<'a> Balance<'a> {
     /// to the strongest claim that came with a value. A page takes no revenue from an offer that a server claims.
     fn lines(&self) -> Vec<Line> {
         let claims: Vec<_> = self.claims().into_iter().map(|claim| self.confirmed(claim)).collect();
-        let earning = claims.iter().filter(|(_, claim)| !claim.is_withheld() && claim.sentiment != Sentiment::Negative);
+        let earning = claims.iter().filter(|(_, claim)| claim.can_earn());
         let earner = earning.min_by_key(|(report, claim)| {
             let basis = self.basis(claim);
             (basis.min(Basis::Named), report.message.amount.is_none(), report.source.is_page(), basis)

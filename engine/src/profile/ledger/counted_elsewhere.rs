@@ -2,12 +2,19 @@
 //!
 //! Law "Once across a move": sending an exported order or refund to the importer again changes no number there.
 
+use crate::keys::OfferKey;
 use crate::profile::ledger::facts::{Claim, Fact, OrderFacts, Source};
+use crate::time::Timestamp;
 
 impl Fact {
     /// Returns the source for which any reports have counted this report; `None` for other imported history.
     fn counted_source(&self) -> Option<Source> {
         if self.is_live() { Some(self.source) } else { self.message.reported_by }
+    }
+
+    /// Returns the source by which the report ranks among the others. A server's report keeps its trust in a move.
+    pub(super) fn rank(&self) -> Source {
+        self.source.max(self.message.reported_by.unwrap_or(self.source))
     }
 
     /// Returns true if reports that have counted `self` would count nothing more for `other`.
@@ -38,6 +45,24 @@ impl OrderFacts {
     pub(super) fn reporter_of(&self, report: &Fact) -> Option<Source> {
         let is_purchase = report.refund_id().is_none() && !self.is_redemption();
         self.reports().filter(|known| is_purchase && known.covers(report)).filter_map(Fact::counted_source).max()
+    }
+
+    /// Returns the earliest purchase that another system has counted for `source` or a better one.
+    pub(crate) fn exported_purchase(&self, source: Source) -> Option<&Fact> {
+        self.reports().find(|report| report.is_outcome() && report.message.reported_by >= Some(source))
+    }
+
+    /// Returns the time of each report for `offer` that another system has counted.
+    pub(crate) fn times_of_exported_claims(&self, offer: OfferKey) -> Vec<Timestamp> {
+        let exported = self.reports().filter(|report| report.message.reported_by.is_some());
+        let of_offer = exported.filter(|report| report.claim.is_some_and(|claim| claim.shown.offer == offer));
+        of_offer.map(|report| report.at).collect()
+    }
+
+    /// Returns true if another system's reports have given the order's revenue to an offer.
+    pub(super) fn has_earned_elsewhere(&self) -> bool {
+        let exported = self.reports().filter(|report| self.is_exported && report.message.reported_by.is_some());
+        exported.filter_map(|report| report.claim).any(|claim| claim.can_earn())
     }
 
     /// Returns true if some of the `selected` reports have counted for `source` or a better one, and none is live here.
@@ -85,6 +110,8 @@ impl OrderFacts {
                 return;
             }
             repeat = united;
+        } else if let Some(purchase) = self.exported_purchase(repeat.source).filter(|_| repeat.is_outcome()) {
+            repeat.at = purchase.at;
         }
 
         repeat.source = Source::Import;

@@ -227,6 +227,8 @@ pub struct OrderFacts {
     pub promise: Option<Box<Promise>>,
     /// The time at which the order [arrived](OrderFacts::arrival). Only earlier propositions can have led to it.
     pub(crate) received_at: Option<Timestamp>,
+    /// True if the order first arrived as a repeat of one that another system had counted. It then joins no experiment.
+    pub(crate) is_exported: bool,
     /// The caller of the leading report, and the day on which it arrived.
     pub(crate) origin: Origin,
     /// True if that caller's IP address had exceeded its daily limit of visitors.
@@ -331,6 +333,11 @@ impl Claim {
     /// Returns true if an earlier report has made the same claim.
     pub(crate) fn is_repeat(&self) -> bool {
         self.uncounted == Some(Uncounted::Repeat)
+    }
+
+    /// Returns true if the claim can get the revenue of its order.
+    pub(super) fn can_earn(&self) -> bool {
+        !self.is_withheld() && self.sentiment != Sentiment::Negative
     }
 
     /// Returns true if a holdout kept the offer from the customer.
@@ -470,14 +477,14 @@ impl OrderFacts {
     /// Returns the time at which the order has arrived, once `source` reports it at `now` for the time `stated`.
     ///
     /// That is the log time of the first live purchase or outcome. A page can announce an order id in advance, so its report
-    /// dates the order back no further than the first server does.
+    /// dates the order back no further than the first server does. An exported order keeps the time of its purchase.
     pub(crate) fn arrival(&self, source: Source, stated: Timestamp, now: Timestamp) -> Timestamp {
         match self.received_at {
-            Some(of_page) if source == Source::Server && self.stated_by_server().is_none() => {
+            Some(of_page) if source == Source::Server && self.stated_by_server().is_none() && !self.is_exported => {
                 of_page.max(stated.min(now))
             }
             Some(known) => known,
-            None => now,
+            None => self.exported_purchase(source).map_or(now, |purchase| purchase.at),
         }
     }
 
@@ -631,6 +638,8 @@ impl OrderFacts {
         self.withheld.iter().for_each(|candidate| union.add_withheld(candidate.clone()));
         let is_new = |own: &&Candidate| other.provisional.iter().all(|of| of.claim.subject() != own.claim.subject());
         union.provisional.extend(self.provisional.iter().filter(is_new).cloned());
+        let arrived = [self, other].into_iter().filter(|order| order.received_at.is_some());
+        union.is_exported = arrived.map(|order| order.is_exported).min().unwrap_or(false);
         union.received_at = self.common_arrival(other);
         union.until = self.until.max(other.until);
         union.promise = self.promise.clone().or(union.promise);

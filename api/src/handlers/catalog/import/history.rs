@@ -417,7 +417,8 @@ impl<'a> Planner<'a> {
             let instance = id.ok_or((at, line.occurrence, (!has_identity).then_some(content)));
             digest = xxh3_64(&codec::encode(&(&*line.customer_id.0, summary.subject(), instance)));
         }
-        if has_identity {
+        // A line with a faulty refund is no second report of its order.
+        if has_identity && (line.order_id.is_none() || order.is_some()) {
             let content = line.order_id.is_none().then_some(content);
             let own = Statement { line: number, value, is_deleted: line.deleted, content, is_summary: total.is_some() };
             let key = xxh3_64(&codec::encode(&(&*line.customer_id.0, digest, export)));
@@ -580,7 +581,10 @@ fn reporter_of(line: &PastLine, order: Option<&OrderReport>, faults: &mut Faults
         }
     };
 
-    // A table has the column in all of its rows.
+    if line.order_id.is_none() && line.outcome.as_ref().is_some_and(|outcome| &*outcome.0 == "conversion") {
+        faults.add_at("orderId", "is required with reportedBy, because only that id shows that a report is a repeat");
+    }
+    // A table can have the field in its other rows too, such as those of impressions.
     order.filter(|order| order.refund.is_none()).map(|_| source)
 }
 
@@ -610,6 +614,7 @@ fn order_of(line: &PastLine, faults: &mut Faults) -> Option<OrderReport> {
 
     if is_negative && refund.is_none() {
         faults.add_at("value", "is negative, so the line is a refund; give it a refundId");
+        return None;
     }
     // An empty cell must not cancel an order.
     if refund.is_some() && !is_negative && (line.value.is_some() || line.exported_by.is_none()) {
