@@ -417,8 +417,32 @@ async fn an_exported_order_keeps_its_time_and_its_revenue_when_it_comes_by_anoth
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_servers_order_counts_in_full_unless_a_servers_marked_line_has_come_first_and_stays() {
+    let order =
+        json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "orderId": "1", "conversionValue": 80});
+    let open = async || Shop::with_cap(json!({"scope": "global", "limit": 9, "countOn": "conversion"})).await;
+
+    let late = open().await;
+    late.report("respond", order.clone()).await;
+    late.import(json!({"history": [counted_order()]})).await;
+
+    let of_page = open().await;
+    of_page.import(json!({"history": [with(counted_order(), json!({"reportedBy": "page"}))]})).await;
+
+    let removed = open().await;
+    removed.import(json!({"history": [counted_order()]})).await;
+    removed.report("respond", order.clone()).await;
+    removed.import(json!({"history": [with(counted_order(), json!({"deleted": true}))]})).await;
+
+    for shop in [late, of_page, removed] {
+        shop.report("respond", order.clone()).await;
+        assert_eq!(totals(&shop).await, json!([1.0, 1.0, 80.0, 1]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_coupon_of_an_exported_order_converts_once_a_merge_shows_an_earlier_contact() {
-    for (seen_at, expected) in [("2026-05-01T08:00:00Z", [1.0, 80.0]), ("2026-05-01T10:00:00Z", [0.0, 0.0])] {
+    for (seen_at, expected) in [("2026-05-01T08:00:00Z", [1.0, 0.0]), ("2026-05-01T10:00:00Z", [0.0, 0.0])] {
         let shop = Shop::with_cap(json!({"scope": "global", "limit": 9, "countOn": "conversion"})).await;
         shop.post("code-pools", json!({"name": "Spring", "offerId": "A", "kind": "shared", "code": "SPRING"})).await;
         let purchase = with(counted_order(), json!({"outcome": null, "offerId": null, "type": "Order Completed"}));

@@ -34,8 +34,8 @@ impl<L: StateReader> Draft<'_, L> {
         seen: Option<OfferKey>,
     ) -> Vec<(Claim, Micros)> {
         let Some(at) = order.received_at else { return Vec::new() };
-        let has_server = order.leading_report().is_some_and(|report| report.source == Source::Server)
-            || order.exported_purchase(Source::Server).is_some();
+        let has_server =
+            order.leading_report().is_some_and(|report| report.source == Source::Server) || order.is_exported;
         let has_live_support = |profile: &Profile, candidate: &Candidate| match candidate.claim.basis {
             Basis::Redemption(_) => has_server,
             Basis::Named | Basis::Mention => {
@@ -45,9 +45,13 @@ impl<L: StateReader> Draft<'_, L> {
         };
         order.provisional.retain(|candidate| !has_live_support(profile, candidate));
 
+        // The exporter has not taken a guess for a contact, so a repeat of its order must not either.
+        let is_exported = order.is_exported;
+        let is_guess =
+            |candidate: &Candidate| is_exported && profile.has_only_guessed_imports(candidate.claim.shown.offer, at);
         let is_supported = |candidate: &mut Candidate| {
             has_live_support(profile, candidate)
-                || !candidate.is_redemption() && profile.has_imported_support(candidate, at)
+                || !candidate.is_redemption() && profile.has_imported_support(candidate, at) && !is_guess(candidate)
         };
         let mut supported: Vec<Candidate> = order.candidates.extract_if(.., is_supported).collect();
         supported.retain(|candidate| !order.has_exported_claim(&candidate.claim, candidate.claim.origin.source.into()));
@@ -173,7 +177,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let follows_order = candidate.is_redemption();
-        let report = order.leading_report().or_else(|| order.exported_purchase(Source::Token))?;
+        let report = order.leading_report().or_else(|| order.exported_purchase())?;
         let reported_at = report.at;
         let mut message = candidate.message;
         let value = if follows_order { order.balance().amount } else { message.amount };
@@ -370,15 +374,16 @@ impl Profile {
     /// Returns true if a server makes the claim, and an imported impression of its offer came by time `at`.
     fn has_imported_support(&self, candidate: &Candidate, at: Timestamp) -> bool {
         let Claim { shown, origin, .. } = candidate.claim;
-        if origin.source != Trust::Key || !self.has_imported_impression(shown.offer, at) {
-            return false;
-        }
+        origin.source == Trust::Key && self.has_imported_impression(shown.offer, at)
+    }
 
-        // An export also lists the impression that an order has implied, at that order's time. It is only a guess.
+    /// Returns true if exported orders may have implied all of the offer's imported impressions up to time `at`.
+    /// An export lists such a guess at the time of its order.
+    fn has_only_guessed_imports(&self, offer: OfferKey, at: Timestamp) -> bool {
         let orders = self.interactions.iter().flat_map(|history| history.orders.iter());
-        let guessed = BTreeSet::from_iter(orders.flat_map(|order| order.times_of_exported_claims(shown.offer)));
-        let mut earlier = self.exposures.of_offer(shown.offer).filter(|seen| seen.is_imported() && seen.at() <= at);
-        earlier.any(|seen| !guessed.contains(&seen.at()))
+        let guessed = BTreeSet::from_iter(orders.flat_map(|order| order.times_of_exported_claims(offer)));
+        let mut earlier = self.exposures.of_offer(offer).filter(|seen| seen.is_imported() && seen.at() <= at);
+        earlier.all(|seen| guessed.contains(&seen.at()))
     }
 
     pub(super) fn has_imported_impression(&self, offer: OfferKey, at: Timestamp) -> bool {

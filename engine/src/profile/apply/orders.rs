@@ -62,16 +62,21 @@ impl<L: StateReader> Draft<'_, L> {
         let (before, mut after) = history.open_order(order, order.hash);
         check_fit(&before, fact)?;
 
-        let is_exported = before.has_exported(fact);
-        let source = if is_exported { Source::Import } else { fact.source };
+        let is_repeated = before.has_exported(fact);
+        let source = if is_repeated { Source::Import } else { fact.source };
 
         after.promise = after.promise.or_else(|| order.promise.clone());
         after.forget_misfit(fact);
         let is_known_refund =
             after.facts.iter().any(|known| known.refund_id() == fact.refund_id() && known.source >= source);
 
+        // A page's repeat of an exported order must not stand in the way of the server's first report.
+        let is_ignored = is_repeated && fact.source.is_page();
+        let is_purchase = fact.is_live() && fact.is_outcome() && !order.is_refund() && !is_ignored;
+        after.is_exported |= is_purchase && before.received_at.is_none() && before.exported_purchase().is_some();
+
         let converted = before.at_imported_rate(fact.clone());
-        if is_exported {
+        if is_repeated {
             after.add_repeat(converted);
         } else {
             after.add(converted);
@@ -88,21 +93,8 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(OrderError::OrderFull);
         }
 
-        if fact.is_live() && fact.is_outcome() && !order.is_refund() && !after.is_redemption() {
-            let is_first = before.received_at.is_none();
-            after.is_exported |= is_first && before.exported_purchase(fact.source).is_some();
-
-            // A page can invent orders at will.
-            let is_new = is_first && !after.is_exported;
-            if fact.source.is_page() && is_new && history.page_orders_on(self.day) >= PAGE_ORDERS_PER_DAY {
-                return Err(OrderError::TooManyFromPages);
-            }
-
-            after.provisional.retain(|known| fact.claim.is_none_or(|named| named.subject() != known.claim.subject()));
-            after.received_at = Some(before.arrival(fact.source, fact.stated_at(), self.now()));
-            if !after.is_exported {
-                self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);
-            }
+        if is_purchase && !after.is_redemption() {
+            self.note_arrival(id, history, (&before, &mut after), fact, order.is_excess)?;
         }
 
         let mut answer = answer_to(fact, is_known_refund, &before, &after);
@@ -112,6 +104,32 @@ impl<L: StateReader> Draft<'_, L> {
         // Reports see no imported refund, so they may have something left of an order that the profile has not.
         answer.repeat &= recorded.records.is_empty();
         Ok(Recorded { answer, ..recorded })
+    }
+
+    /// Notes the time at which a live `report` has made its purchase known, and links a new order to experiments.
+    ///
+    /// # Errors
+    /// Pages have reported too many orders of the profile today.
+    fn note_arrival(
+        &mut self,
+        id: &ProfileId,
+        history: &mut InteractionHistory,
+        (before, after): (&OrderFacts, &mut OrderFacts),
+        report: &Fact,
+        is_excess: bool,
+    ) -> Result<(), OrderError> {
+        // A page can invent orders at will.
+        let is_new = before.received_at.is_none() && !after.is_exported;
+        if report.source.is_page() && is_new && history.page_orders_on(self.day) >= PAGE_ORDERS_PER_DAY {
+            return Err(OrderError::TooManyFromPages);
+        }
+
+        after.provisional.retain(|known| report.claim.is_none_or(|named| named.subject() != known.claim.subject()));
+        after.received_at = Some(before.arrival(report.source, report.stated_at(), self.now()));
+        if !after.is_exported {
+            self.join_experiments(id, history, before, after, report, is_excess);
+        }
+        Ok(())
     }
 
     /// Adds a claim that may have to wait for its support to the order with this `hash`, and logs it if it counts now.

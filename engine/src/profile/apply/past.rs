@@ -305,6 +305,7 @@ impl<L: StateReader> Draft<'_, L> {
         let is_meant = |fact: &Fact| !fact.is_live() && fact.message.variant == digest;
         let mut after = before.clone();
         after.facts.retain(|fact| !is_meant(fact));
+        after.forget_lost_export();
 
         let mut freed = [Vec::new()];
         if let Some(&Fact { at, claim: Some(claim), .. }) = before.reports().find(|report| is_meant(report)) {

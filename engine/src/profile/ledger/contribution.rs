@@ -206,7 +206,9 @@ pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
     }
     if !order.is_redemption() {
         counts.add_purchase(order.facts.iter(), &order.experiments, order.origin);
-        if order.has_earned_elsewhere() {
+        if order.is_exported {
+            // The revenue is the old system's. Its refunds may be imported, so only the profile knows if it stands.
+            counts.global_units = counts.global_units.min(counts.profile_units);
             counts.lines.iter_mut().for_each(|line| line.revenue = Micros(0));
         }
         return counts;
@@ -508,7 +510,7 @@ impl<'a> Balance<'a> {
     /// to the strongest claim that came with a value. A page takes no revenue from an offer that a server claims.
     fn lines(&self) -> Vec<Line> {
         let claims: Vec<_> = self.claims().into_iter().map(|claim| self.confirmed(claim)).collect();
-        let earning = claims.iter().filter(|(_, claim)| claim.can_earn());
+        let earning = claims.iter().filter(|(_, claim)| !claim.is_withheld() && claim.sentiment != Sentiment::Negative);
         let earner = earning.min_by_key(|(report, claim)| {
             let basis = self.basis(claim);
             (basis.min(Basis::Named), report.message.amount.is_none(), report.source.is_page(), basis)

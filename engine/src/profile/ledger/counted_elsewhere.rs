@@ -12,9 +12,9 @@ impl Fact {
         if self.is_live() { Some(self.source) } else { self.message.reported_by }
     }
 
-    /// Returns the source by which the report ranks among the others. A server's report keeps its trust in a move.
+    /// Returns the source by which the report ranks among those of its order.
     pub(super) fn rank(&self) -> Source {
-        self.source.max(self.message.reported_by.unwrap_or(self.source))
+        if self.message.follows_export { self.source.min(Source::Import) } else { self.source }
     }
 
     /// Returns true if reports that have counted `self` would count nothing more for `other`.
@@ -47,9 +47,17 @@ impl OrderFacts {
         self.reports().filter(|known| is_purchase && known.covers(report)).filter_map(Fact::counted_source).max()
     }
 
-    /// Returns the earliest purchase that another system has counted for `source` or a better one.
-    pub(crate) fn exported_purchase(&self, source: Source) -> Option<&Fact> {
-        self.reports().find(|report| report.is_outcome() && report.message.reported_by >= Some(source))
+    /// Returns the earliest purchase that another system has counted for a server.
+    pub(crate) fn exported_purchase(&self) -> Option<&Fact> {
+        self.reports().find(|report| report.is_outcome() && report.message.reported_by == Some(Source::Server))
+    }
+
+    /// Forgets that the order has arrived, if that was only as a repeat of an exported purchase that is gone.
+    pub(crate) fn forget_lost_export(&mut self) {
+        if self.is_exported && self.exported_purchase().is_none() && self.leading_report().is_none() {
+            self.is_exported = false;
+            self.received_at = None;
+        }
     }
 
     /// Returns the time of each report for `offer` that another system has counted.
@@ -57,12 +65,6 @@ impl OrderFacts {
         let exported = self.reports().filter(|report| report.message.reported_by.is_some());
         let of_offer = exported.filter(|report| report.claim.is_some_and(|claim| claim.shown.offer == offer));
         of_offer.map(|report| report.at).collect()
-    }
-
-    /// Returns true if another system's reports have given the order's revenue to an offer.
-    pub(super) fn has_earned_elsewhere(&self) -> bool {
-        let exported = self.reports().filter(|report| self.is_exported && report.message.reported_by.is_some());
-        exported.filter_map(|report| report.claim).any(|claim| claim.can_earn())
     }
 
     /// Returns true if some of the `selected` reports have counted for `source` or a better one, and none is live here.
@@ -110,7 +112,7 @@ impl OrderFacts {
                 return;
             }
             repeat = united;
-        } else if let Some(purchase) = self.exported_purchase(repeat.source).filter(|_| repeat.is_outcome()) {
+        } else if let Some(purchase) = self.exported_purchase().filter(|_| repeat.is_outcome()) {
             repeat.at = purchase.at;
         }
 

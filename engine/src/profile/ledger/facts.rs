@@ -125,6 +125,8 @@ pub struct Message {
     pub is_copy: bool,
     /// For an imported report: the source for which the reports of the exporting system have counted it.
     pub reported_by: Option<Source>,
+    /// True for a live report of an exported order. It does not outrank the imported ones, which were a server's too.
+    pub follows_export: bool,
 }
 
 /// The origin of a fact, in rising order of trust.
@@ -227,7 +229,8 @@ pub struct OrderFacts {
     pub promise: Option<Box<Promise>>,
     /// The time at which the order [arrived](OrderFacts::arrival). Only earlier propositions can have led to it.
     pub(crate) received_at: Option<Timestamp>,
-    /// True if the order first arrived as a repeat of one that another system had counted. It then joins no experiment.
+    /// True if the order first arrived as a repeat of one that another system had counted. It then earns no revenue, and
+    /// joins no experiment.
     pub(crate) is_exported: bool,
     /// The caller of the leading report, and the day on which it arrived.
     pub(crate) origin: Origin,
@@ -333,11 +336,6 @@ impl Claim {
     /// Returns true if an earlier report has made the same claim.
     pub(crate) fn is_repeat(&self) -> bool {
         self.uncounted == Some(Uncounted::Repeat)
-    }
-
-    /// Returns true if the claim can get the revenue of its order.
-    pub(super) fn can_earn(&self) -> bool {
-        !self.is_withheld() && self.sentiment != Sentiment::Negative
     }
 
     /// Returns true if a holdout kept the offer from the customer.
@@ -484,7 +482,7 @@ impl OrderFacts {
                 of_page.max(stated.min(now))
             }
             Some(known) => known,
-            None => self.exported_purchase(source).map_or(now, |purchase| purchase.at),
+            None => self.exported_purchase().map_or(now, |purchase| purchase.at),
         }
     }
 
@@ -563,7 +561,8 @@ impl OrderFacts {
     }
 
     /// Adds a reported fact. A code's refund undoes each redemption that is known by now.
-    pub(crate) fn add(&mut self, fact: Fact) {
+    pub(crate) fn add(&mut self, mut fact: Fact) {
+        fact.message.follows_export = self.is_exported && fact.is_live() && fact.message.refund.is_none();
         if fact.is_live_redemption() && fact.message.refund.is_some() {
             let live = self.reports().filter(|report| report.is_live());
             let profiles: Vec<u64> = live.map(|report| report.message.variant).collect();
