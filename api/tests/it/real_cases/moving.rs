@@ -401,6 +401,8 @@ async fn an_exported_order_keeps_its_time_and_its_revenue_when_it_comes_by_anoth
     shop.post("offers", json!({"id": "b", "name": "B", "status": "active"})).await;
     let metric = |name, outcomes: &[&str]| json!({"name": name, "outcomes": outcomes, "events": ["Order Completed"], "per": {"hours": 48}});
     shop.import(json!({"behavioral-metrics": [metric("events", &[]), metric("orders", &["conversion"])]})).await;
+    shop.post("behavioral-metrics", json!({"name": "conversions", "outcomes": ["conversion"], "per": {"hours": 48}}))
+        .await;
     shop.import(json!({"history": [counted_order()]})).await;
 
     complete_order(&shop, "ann", json!({"total": 80, "promotion_id": "A"})).await;
@@ -410,7 +412,7 @@ async fn an_exported_order_keeps_its_time_and_its_revenue_when_it_comes_by_anoth
         json!({"customerId": "ann", "offerId": "B", "outcome": "conversion", "orderId": "1", "conversionValue": 80});
     shop.report("respond", other).await;
     assert_eq!(totals(&shop).await, json!([1.0, 1.0, 0.0, 0]));
-    assert_eq!(shop.get("profiles/ann").await["metrics"], json!({"events": 0, "orders": 0}));
+    assert_eq!(shop.get("profiles/ann").await["metrics"], json!({"events": 0, "orders": 0, "conversions": 0}));
 
     let without_id = with(counted_order(), json!({"orderId": null}));
     assert!(shop.refused("POST", "import", json!({"history": [without_id]})).await.contains("reportedBy"));

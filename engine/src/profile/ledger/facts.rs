@@ -560,9 +560,13 @@ impl OrderFacts {
         self.live_claims().filter(|known| known.subject() == claim.subject()).min_by_key(Claim::is_withheld)
     }
 
-    /// Adds a reported fact. A code's refund undoes each redemption that is known by now.
+    /// Adds a reported fact. A code's refund undoes each redemption that is known by now. An exported order keeps its time.
     pub(crate) fn add(&mut self, mut fact: Fact) {
         fact.message.follows_export = self.is_exported && fact.is_live() && fact.message.refund.is_none();
+        if let Some(purchase) = self.exported_purchase().filter(|_| fact.message.follows_export && fact.is_outcome()) {
+            fact.at = fact.at.min(purchase.at);
+        }
+
         if fact.is_live_redemption() && fact.message.refund.is_some() {
             let live = self.reports().filter(|report| report.is_live());
             let profiles: Vec<u64> = live.map(|report| report.message.variant).collect();
