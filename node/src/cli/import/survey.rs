@@ -174,7 +174,8 @@ impl Survey {
         let sample = || Sample { line, cell: cell.to_owned() };
         if found == Type::Date {
             let is_year_first = cell.as_bytes().get(..4).is_some_and(|year| year.iter().all(u8::is_ascii_digit));
-            if !is_year_first && let Some(date) = WrittenDate::parse(cell).filter(WrittenDate::needs_order) {
+            let shows_order = |date: &WrittenDate<'_>| date.needs_order() && !date.is_impossible();
+            if !is_year_first && let Some(date) = WrittenDate::parse(cell).filter(shows_order) {
                 self.order.add(date.order(), sample);
             }
         } else if cell.contains(['.', ',']) {

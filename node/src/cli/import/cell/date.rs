@@ -4,6 +4,9 @@ use jiff::civil::{Date, Time};
 
 use super::number::is_digits;
 
+/// A year that has every day, for dates without a full year.
+const LEAP_YEAR: i16 = 2000;
+
 /// The order of day and month in a date that ends with the year.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum DateOrder {
@@ -69,6 +72,13 @@ impl<'a> WrittenDate<'a> {
             (_, 13..) => Some(DateOrder::Mdy),
             _ => None,
         }
+    }
+
+    /// Returns true if no order of day and month gives a real day, as in `02/30/2026`.
+    pub fn is_impossible(&self) -> bool {
+        let (first, second) = self.pair;
+        let year = self.year.unwrap_or(LEAP_YEAR);
+        Date::new(year, first, second).is_err() && Date::new(year, second, first).is_err()
     }
 
     /// Returns the date in ISO 8601 format, or the reason why the date is invalid.

@@ -99,6 +99,13 @@ fn a_column_of_mixed_types_follows_the_decimal_mark_and_the_order_of_dates() {
 }
 
 #[test]
+fn an_impossible_date_does_not_show_the_order_of_day_and_month() {
+    for impossible in ["02.30.2026", "31.04.2026"] {
+        assert_refused(column(&["01.02.2026", impossible], ""), &["two ways", "--dates"]);
+    }
+}
+
+#[test]
 fn the_default_of_a_placeholder_is_no_list() {
     assert_eq!(column(&["Hi {{customer.name|there}}"], "").unwrap(), json!(["Hi {{customer.name|there}}"]));
 }
