@@ -414,6 +414,12 @@ async fn an_exported_order_keeps_its_time_and_its_revenue_when_it_comes_by_anoth
     assert_eq!(totals(&shop).await, json!([1.0, 1.0, 0.0, 0]));
     assert_eq!(shop.get("profiles/ann").await["metrics"], json!({"events": 0, "orders": 0, "conversions": 0}));
 
+    // The further offer does not keep an imported refund from being a repeat.
+    let refund = json!({"customerId": "ann", "type": "refund", "orderId": "1", "refundId": "r", "value": -30});
+    shop.import(json!({"history": [with(refund.clone(), json!({"timestamp": "2026-05-02T09:00:00Z"}))]})).await;
+    assert_eq!(shop.report("events", refund).await["repeat"], true);
+    assert_eq!(shop.get("reports").await["items"][0]["refunds"], 0);
+
     let without_id = with(counted_order(), json!({"orderId": null}));
     assert!(shop.refused("POST", "import", json!({"history": [without_id]})).await.contains("reportedBy"));
 }

@@ -67,10 +67,12 @@ impl OrderFacts {
         of_offer.map(|report| report.at).collect()
     }
 
-    /// Returns true if some of the `selected` reports have counted for `source` or a better one, and none is live here.
+    /// Returns true if some of the `selected` reports have counted for `source` or a better one, and none has made the
+    /// order count here. A further offer of an exported order does not.
     fn is_counted_elsewhere(&self, source: Source, selected: impl Fn(&Fact) -> bool) -> bool {
         let reports = || self.reports().filter(|report| selected(report));
-        reports().any(|report| report.message.reported_by >= Some(source)) && !reports().any(Fact::is_live)
+        let counts_here = reports().any(|report| report.is_live() && !report.message.follows_export);
+        !counts_here && reports().any(|report| report.message.reported_by >= Some(source))
     }
 
     /// Returns true if a live `claim` only repeats one that another system's reports have counted.
