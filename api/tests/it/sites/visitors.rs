@@ -303,6 +303,28 @@ async fn a_late_impression_or_click_does_not_keep_a_treated_visitor_enrolled_lon
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_outcome_after_the_outcome_window_does_not_keep_a_treated_visitor_enrolled_longer() {
+    for outcome in ["impression", "click"] {
+        // Both arms keep their histories for the outcome window and the cap's week.
+        let shop =
+            open_with_holdout(json!([{"scope": "profile", "limit": 100, "per": "week", "window": "rolling"}]), 7).await;
+        let mut treated = Vec::new();
+        for number in 0..20 {
+            treated.extend((!visit(&shop, number).await.is_null()).then_some(number));
+        }
+
+        pass_days(&shop, 10).await;
+        for number in treated {
+            let report = json!({"customerId": format!("visitor:web:{number}"), "offerId": "Bike", "outcome": outcome,
+                "idempotencyKey": "late"});
+            shop.node.ok("POST", "/api/v1/respond", &report.to_string()).await;
+        }
+        pass_days(&shop, 5).await;
+        assert_eq!(arms_after_visits(&shop).await, [20, 20], "{outcome}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn buyers_stay_enrolled_equally_long_with_and_without_an_order_id() {
     let shop = open_with_holdout(json!([]), 7).await;
     for number in 0..20 {

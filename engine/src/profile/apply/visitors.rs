@@ -9,14 +9,14 @@ use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::catalog::outcomes::CONVERSION;
-use crate::keys::{CustomerId, Symbol, TenantId};
+use crate::keys::{CustomerId, OfferKey, OutcomeKey, Symbol, TenantId};
 use crate::limits::{VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::{Caller, Evictions, NameHash};
 use crate::profile::command::{ShardOp, TakeAccount};
 use crate::profile::ledger::event_log::EventLog;
-use crate::profile::ledger::offer_facts::Evidence;
+use crate::profile::ledger::offer_facts::{Evidence, OutcomeFact};
 use crate::profile::packed::values::{PackedValue, Values};
 use crate::profile::state::merges::Merges;
 use crate::profile::state::{InteractionHistory, Profile, Visitor};
@@ -24,6 +24,7 @@ use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::symbols::Symbols;
 use crate::profile::tallies::evidence_rules::Provenance;
+use crate::profile::tallies::experiments::Experiments;
 use crate::time::{DAY_MS, Day, SECOND_MS, Timestamp};
 
 /// An upper bound on the length of a time zone's name, in bytes.
@@ -195,7 +196,8 @@ impl InteractionHistory {
     /// Returns the time at which the last proposition, outcome, order, reservation, experiment window or link expires.
     /// A `visitor` also remembers who has received its opt-outs for as long as it has them. O(facts).
     fn last_expiry(&self, visitor: &Visitor) -> Option<Timestamp> {
-        let facts = self.orders.iter().map(|order| order.until).chain(self.offers.last_expiry());
+        let is_kept = |known: &OutcomeFact| !is_reaction(&self.experiments, known.shown.offer, known.outcome);
+        let facts = self.orders.iter().map(|order| order.until).chain(self.offers.last_expiry(is_kept));
         let held = self.reservations.iter().map(|held| held.expires_at);
         let windows = self.experiments.participations().iter().flat_map(|part| &part.windows);
         let given = self.merges.given_opt_outs().first().map(|_| visitor.opt_out_expiry());
@@ -245,11 +247,18 @@ impl ShardOp {
         matches!(self, ShardOp::Respond(respond) if respond.outcome == CONVERSION)
     }
 
-    /// Returns true for a command that needs an offer, such as a click or the hold of a code. An opt-out is always a visit.
-    fn is_reaction(&self) -> bool {
-        let is_outcome = matches!(self, ShardOp::Respond(respond) if respond.opt_out.is_none());
-        is_outcome && !self.is_conversion() || matches!(self, ShardOp::Hold(_))
+    /// Returns true for a command that only a treated visitor can send: the hold of a code, or an outcome of an offer
+    /// from these `experiments`. An opt-out is always a visit.
+    fn is_reaction(&self, experiments: &Experiments) -> bool {
+        let is_outcome = matches!(self, ShardOp::Respond(respond)
+            if respond.opt_out.is_none() && is_reaction(experiments, respond.offer, respond.outcome));
+        is_outcome || matches!(self, ShardOp::Hold(_))
     }
+}
+
+/// Returns true for an outcome that follows from the treatment in one of the `experiments`.
+fn is_reaction(experiments: &Experiments, offer: OfferKey, outcome: OutcomeKey) -> bool {
+    outcome != CONVERSION && experiments.has_window(offer)
 }
 
 impl<L: StateReader> Draft<'_, L> {
@@ -277,18 +286,18 @@ impl<L: StateReader> Draft<'_, L> {
 
         // Only a treated visitor opens windows and reacts to offers. If those kept its history longer, a returning
         // visitor would enroll again only if it was held out.
-        let is_enrolled = profile.experiments().is_some_and(|experiments| !experiments.participations().is_empty());
-        let last_visit = match &earlier {
-            Some(earlier) if is_enrolled && op.is_reaction() => earlier.last_visit,
-            Some(_) | None => now,
-        };
+        let experiments = profile.experiments().filter(|experiments| !experiments.participations().is_empty());
+        let is_enrolled = experiments.is_some();
+        let is_reaction = experiments.is_some_and(|experiments| op.is_reaction(experiments));
+        let last_visit = earlier.as_ref().filter(|_| is_reaction).map_or(now, |earlier| earlier.last_visit);
 
         let idle = last_visit.plus_ms(i64::from(caller.idle_seconds) * SECOND_MS);
         let until = earlier.as_ref().and_then(|earlier| earlier.until).map_or(idle, |until| until.max(idle));
 
         let kept_seconds = caller.outcome_seconds.max(if is_enrolled { caller.enrollment_seconds } else { 0 });
         let kept_until = last_visit.plus_ms(i64::from(kept_seconds) * SECOND_MS);
-        let others = earlier.as_ref().map(|earlier| earlier.history_until).into_iter().chain(windows_end(op, now));
+        let windows_end = windows_end(op, now).filter(|_| !is_reaction);
+        let others = earlier.as_ref().map(|earlier| earlier.history_until).into_iter().chain(windows_end);
         let history_until = others.fold(until.max(kept_until), Timestamp::max);
 
         let zone_attribute = caller.zone_attribute.or(earlier.and_then(|earlier| earlier.zone_attribute));

@@ -463,10 +463,10 @@ impl OfferFacts {
         self.summaries().into_iter().filter(|summary| summary.bytes > 0).map(|summary| summary.due).min()
     }
 
-    /// Returns the time at which the last fact expires; `None` if there are no facts. O(facts).
-    pub(crate) fn last_expiry(&self) -> Option<Timestamp> {
-        let unlinked = self.all_outcomes().filter(|known| known.proposition().is_none()).map(|known| known.until);
-        self.propositions.iter().map(|known| known.until).chain(unlinked).max()
+    /// Returns the time at which the last proposition, or the last `selected` outcome without one, expires. O(facts).
+    pub(crate) fn last_expiry(&self, selected: impl Fn(&OutcomeFact) -> bool) -> Option<Timestamp> {
+        let unlinked = self.all_outcomes().filter(|known| known.proposition().is_none() && selected(known));
+        self.propositions.iter().map(|known| known.until).chain(unlinked.map(|known| known.until)).max()
     }
 
     /// Drops the facts whose outcome window has ended. Returns the outcomes among them; `None` if no fact was due.

@@ -530,6 +530,11 @@ impl Experiments {
         self.0.iter_mut().flat_map(convert).collect()
     }
 
+    /// Returns true if an experiment has opened a window for `offer`.
+    pub(crate) fn has_window(&self, offer: OfferKey) -> bool {
+        self.0.iter().any(|part| part.windows.binary_search_by_key(&offer, |window| window.offer).is_ok())
+    }
+
     /// Adds a reaction to an experiment, even after its windows have closed.
     pub(crate) fn count(&mut self, experiment: ExperimentId, reaction: Reaction) {
         if let Some(part) = self.0.iter_mut().find(|part| part.experiment == experiment) {
