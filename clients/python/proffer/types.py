@@ -4704,6 +4704,7 @@ class ListedRecord(TypedDict):
     exportedAt: str
     exportedBy: str
     id: NotRequired[str | None]
+    impliedUntil: NotRequired[str | None]
     offerId: NotRequired[str | None]
     orderId: NotRequired[str | None]
     outcome: NotRequired[str | None]
@@ -4715,6 +4716,7 @@ class ListedRecord(TypedDict):
     timestamp: str
     type: NotRequired[str | None]
     value: NotRequired[float | None]
+    waitsFor: NotRequired[str | None]
     withheld: NotRequired[bool]
 
 

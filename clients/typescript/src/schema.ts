@@ -5324,6 +5324,7 @@ export interface components {
             exportedAt: string;
             exportedBy: string;
             id?: string | null;
+            impliedUntil?: string | null;
             offerId?: string | null;
             orderId?: string | null;
             outcome?: string | null;
@@ -5335,6 +5336,7 @@ export interface components {
             timestamp: string;
             type?: string | null;
             value?: number | null;
+            waitsFor?: string | null;
             withheld?: boolean;
         };
         ListedSummary: {

@@ -12,8 +12,9 @@ use proffer_engine::keys::{CapKey, CategoryKey, CustomerId, Micros, OfferKey};
 use proffer_engine::profile::apply::visitors::Visitors;
 use proffer_engine::profile::command::summary::{CapOwners, Reconciliation, RecordId};
 use proffer_engine::profile::ledger::event_log::EventBody;
-use proffer_engine::profile::ledger::facts::{Fact, RefundId};
+use proffer_engine::profile::ledger::facts::{Basis, Candidate, Fact, RefundId, Source};
 use proffer_engine::profile::ledger::readings::ExportPosition;
+use proffer_engine::profile::state::Profile;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use xxhash_rust::xxh3::xxh3_64;
@@ -129,6 +130,12 @@ struct ListedRecord<'a> {
     /// `server` or `page`: the sender for whom reports have counted the order. Absent for imported history.
     #[serde(skip_serializing_if = "Option::is_none")]
     reported_by: Option<&'static str>,
+    /// For an impression that an outcome has implied: the time until which a view replaces it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    implied_until: Option<String>,
+    /// `contact` or `order`: the fact without which this conversion or refund does not count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waits_for: Option<&'static str>,
     /// The periods of the calendar caps that began to count in a former time zone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     cap_periods: Vec<ListedCapPeriod<'a>>,
@@ -171,7 +178,11 @@ pub(crate) fn exporter_id(ctx: &RequestContext) -> String {
 }
 
 /// Returns the impressions, outcomes, events, orders and refunds of a profile.
-fn records<'a>(catalog: &'a TenantCatalog, profile: &ProfileView) -> Vec<(RecordId, ListedRecord<'a>)> {
+fn records<'a>(
+    catalog: &'a TenantCatalog,
+    profile: &ProfileView,
+    stored: &Profile,
+) -> Vec<(RecordId, ListedRecord<'a>)> {
     let record = |at, outcome, offer, category| {
         let outcome = Some(catalog.outcomes().word(outcome)?);
         let offer_id = catalog.offers().id_of(offer);
@@ -179,6 +190,7 @@ fn records<'a>(catalog: &'a TenantCatalog, profile: &ProfileView) -> Vec<(Record
         Some(ListedRecord { timestamp: iso(at), outcome, offer_id, category_id, ..ListedRecord::default() })
     };
 
+    let mut implied = stored.implied_impressions();
     let impressions = profile.impressions().enumerate().filter_map(|(index, (seen, value))| {
         let record = record(seen.at(), IMPRESSION, seen.offer, seen.category())?;
         let creative =
@@ -187,7 +199,11 @@ fn records<'a>(catalog: &'a TenantCatalog, profile: &ProfileView) -> Vec<(Record
         let placement_id = catalog.placements().id_of(seen.placement());
         let value = value.map(money);
         let creative_id = creative.map(|row| &*row.id);
-        Some((RecordId::Impression(index), ListedRecord { creative_id, channel, placement_id, value, ..record }))
+        let implied_until = implied.remove(&(seen.offer, seen.at())).map(iso);
+        Some((
+            RecordId::Impression(index),
+            ListedRecord { creative_id, channel, placement_id, value, implied_until, ..record },
+        ))
     });
 
     let outcomes = profile.interactions.iter().flat_map(|history| &history.outcomes);
@@ -206,7 +222,8 @@ fn records<'a>(catalog: &'a TenantCatalog, profile: &ProfileView) -> Vec<(Record
         let facts =
             order.for_export().into_iter().enumerate().filter(|(_, fact)| !order.is_redemption() || has_offer(fact));
         for (number, fact) in facts {
-            let line = line_of(catalog, fact, number);
+            let waits_for = order.awaits_order(&fact).then_some("order");
+            let line = ListedRecord { waits_for, ..line_of(catalog, fact, number) };
             let line = match order.id.is_empty() {
                 true => ListedRecord { id: Some(format!("{:016x}", order.hash)), ..line },
                 false => ListedRecord { order_id: Some(order.id.clone()), ..line },
@@ -222,6 +239,33 @@ fn records<'a>(catalog: &'a TenantCatalog, profile: &ProfileView) -> Vec<(Record
     of_orders.into_iter().chain(events).chain(impressions).chain(outcomes).collect()
 }
 
+/// Returns the conversions that a coupon, a product or a redemption points to, but that do not count yet.
+fn waiting_claims<'a>(catalog: &'a TenantCatalog, profile: &Profile) -> Vec<ListedRecord<'a>> {
+    let mut lines = Vec::new();
+    for order in profile.interactions.iter().flat_map(|history| history.orders.iter()) {
+        for Candidate { claim, message, .. } in profile.waiting_claims(&order) {
+            let (at, awaited) = match claim.basis {
+                Basis::Redemption(at) => (Some(at), "order"),
+                Basis::Named | Basis::Mention => (order.facts.first().map(|first| first.at), "contact"),
+            };
+            let Some(at) = at.filter(|_| catalog.offers().get(claim.shown.offer).is_some()) else { continue };
+
+            let fact =
+                Fact { source: Source::Server, at, message: message.clone(), claim: Some(*claim), feeds: Vec::new() };
+            let line = line_of(catalog, fact, 0);
+            let id = Some(format!("{awaited}-{}", at.0));
+            lines.push(ListedRecord {
+                order_id: Some(order.id.clone()),
+                id,
+                waits_for: Some(awaited),
+                withheld: false,
+                ..line
+            });
+        }
+    }
+    lines
+}
+
 /// Returns the lines from which an import gets the profile's records and counts.
 fn history<'a>(
     catalog: &'a TenantCatalog,
@@ -230,8 +274,8 @@ fn history<'a>(
     now: Timestamp,
 ) -> Vec<ListedRecord<'a>> {
     let at = instant_of(catalog, profile, now);
-    let Reconciliation { summaries, exemptions } =
-        Reconciliation::of((catalog, &export.cap_owners), &profile.history(), &at);
+    let stored = profile.history();
+    let Reconciliation { summaries, exemptions } = Reconciliation::of((catalog, &export.cap_owners), &stored, &at);
 
     let exempt = |(id, mut line): (RecordId, ListedRecord<'a>)| {
         let Some(from) = exemptions.get(&id) else { return line };
@@ -256,7 +300,11 @@ fn history<'a>(
     };
 
     let summaries = summaries.into_iter().enumerate().filter_map(summarize);
-    let lines = records(catalog, profile).into_iter().chain(summaries).map(exempt);
+    let lines = records(catalog, profile, &stored)
+        .into_iter()
+        .chain(summaries)
+        .map(exempt)
+        .chain(waiting_claims(catalog, &stored));
     lines.map(|line| ListedRecord { exported_by: &export.by, exported_at: &export.at, ..line }).collect()
 }
 
@@ -312,7 +360,8 @@ fn line_of(catalog: &TenantCatalog, fact: Fact, number: usize) -> ListedRecord<'
     let (refund_id, id) = match fact.message.refund {
         Some(RefundId::Given(id)) => (Some(id), None),
         Some(RefundId::Key(key)) => (None, Some(key)),
-        None => (None, Some(number.to_string())),
+        // Two ids can have reported one order. With their times, the reports stay apart if the importer merges those ids.
+        None => (None, Some(format!("{number}-{}", fact.at.0))),
     };
 
     ListedRecord {

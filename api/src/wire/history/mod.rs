@@ -50,6 +50,10 @@ record! {
         /// `server` or `page`: the old system's reports have counted the order for such a sender. A live report of it is
         /// then a repeat, unless the order was only a page's and now comes from a server.
         pub reported_by: Option<Name> => "reportedBy" = None,
+        /// Set by an export of profiles, on an impression that an outcome has implied. A view replaces it until this time.
+        pub implied_until: Option<Name> => "impliedUntil" = None,
+        /// Set by an export of profiles, on a conversion or a refund that does not count yet: `contact` or `order`.
+        pub waits_for: Option<Name> => "waitsFor" = None,
         /// Set by an export of profiles: the periods of the calendar caps that began to count in a former time zone.
         pub cap_periods: Vec<CapPeriodLine> => "capPeriods" = Vec::new(),
         /// Set by an export of profiles: the keys of the offer's profile caps that must not count the record.
@@ -78,6 +82,13 @@ record! {
         pub moved_to: Option<Customer> => "movedTo" = None,
         /// True to remove the record that this line has imported before.
         pub deleted: bool => "deleted" = false,
+    }
+}
+
+impl PastLine {
+    /// Returns true if the line's outcome is `conversion`.
+    pub fn is_conversion(&self) -> bool {
+        self.outcome.as_ref().is_some_and(|outcome| &*outcome.0 == "conversion")
     }
 }
 

@@ -18,6 +18,7 @@ mod profiles;
 mod ranking;
 mod refunds;
 mod retries;
+mod switching;
 mod warnings;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -130,8 +131,12 @@ impl Shop {
 
     /// Posts an outcome or event under a fresh idempotency key.
     pub async fn report(&self, path: &str, mut body: Value) -> Value {
-        body["idempotencyKey"] = self.keys.fetch_add(1, Ordering::Relaxed).to_string().into();
+        body["idempotencyKey"] = self.fresh_key().into();
         self.post(path, body).await
+    }
+
+    fn fresh_key(&self) -> String {
+        self.keys.fetch_add(1, Ordering::Relaxed).to_string()
     }
 
     /// Reports the impression of an answer's first proposition.

@@ -411,14 +411,14 @@ async fn an_exported_order_keeps_its_time_and_its_revenue_when_it_comes_by_anoth
     let other =
         json!({"customerId": "ann", "offerId": "B", "outcome": "conversion", "orderId": "1", "conversionValue": 80});
     shop.report("respond", other).await;
-    assert_eq!(totals(&shop).await, json!([1.0, 1.0, 0.0, 0]));
+    assert_eq!(totals(&shop).await, json!([0.0, 0.0, 0.0, 0]));
     assert_eq!(shop.get("profiles/ann").await["metrics"], json!({"events": 0, "orders": 0, "conversions": 0}));
 
     // The further offer does not keep an imported refund from being a repeat.
     let refund = json!({"customerId": "ann", "type": "refund", "orderId": "1", "refundId": "r", "value": -30});
     shop.import(json!({"history": [with(refund.clone(), json!({"timestamp": "2026-05-02T09:00:00Z"}))]})).await;
     assert_eq!(shop.report("events", refund).await["repeat"], true);
-    assert_eq!(shop.get("reports").await["items"][0]["refunds"], 0);
+    assert_eq!(shop.get("reports").await["items"][0]["refunds"].as_u64().unwrap_or(0), 0);
 
     let without_id = with(counted_order(), json!({"orderId": null}));
     assert!(shop.refused("POST", "import", json!({"history": [without_id]})).await.contains("reportedBy"));
@@ -449,18 +449,52 @@ async fn a_servers_order_counts_in_full_unless_a_servers_marked_line_has_come_fi
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_coupon_of_an_exported_order_converts_once_a_merge_shows_an_earlier_contact() {
-    for (seen_at, expected) in [("2026-05-01T08:00:00Z", [1.0, 0.0]), ("2026-05-01T10:00:00Z", [0.0, 0.0])] {
-        let shop = Shop::with_cap(json!({"scope": "global", "limit": 9, "countOn": "conversion"})).await;
+async fn the_coupon_of_an_exported_order_uses_a_profile_cap_while_an_earlier_contact_is_known() {
+    for (seen_at, expected) in [("2026-05-01T08:00:00Z", NOTHING.to_vec()), ("2026-05-01T10:00:00Z", vec!["A"])] {
+        let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1, "countOn": "conversion"})).await;
         shop.post("code-pools", json!({"name": "Spring", "offerId": "A", "kind": "shared", "code": "SPRING"})).await;
         let purchase = with(counted_order(), json!({"outcome": null, "offerId": null, "type": "Order Completed"}));
-        let view = json!({"customerId": "lead", "timestamp": seen_at, "outcome": "impression", "offerId": "A"});
+        let view =
+            json!({"customerId": "lead", "timestamp": seen_at, "outcome": "impression", "offerId": "A", "id": "v"});
         shop.import(json!({"history": [purchase, view]})).await;
 
         complete_order(&shop, "ann", json!({"total": 80, "coupon": "SPRING"})).await;
         shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
-        assert_eq!(totals(&shop).await.as_array().unwrap()[1..3], expected);
+        assert_eq!(names(&shop.simulate("ann").await), expected);
+        assert_eq!(shop.get("reports").await["items"][0]["conversions"].as_u64().unwrap_or(0), 0);
+
+        shop.import(json!({"history": [with(view, json!({"deleted": true}))]})).await;
+        assert_eq!(names(&shop.simulate("ann").await), ["A"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_outcome_of_an_exported_order_counts_in_reports_and_gets_only_revenue_that_none_has_got() {
+    for (value, revenue) in [(Value::Null, 80.0), (json!(80), 0.0)] {
+        let shop = Shop::with_cap(json!({"scope": "global", "limit": 9, "countOn": "conversion"})).await;
+        shop.import(json!({"history": [with(counted_order(), json!({"outcome": "click", "value": value}))]})).await;
+        shop.node.clock.advance(DAY);
+
+        let order = json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "orderId": "1", "conversionValue": 80});
+        shop.report("respond", order).await;
+        assert_eq!(totals(&shop).await, json!([1.0, 1.0, revenue, 1]));
+
+        shop.import(json!({"history": [with(counted_order(), json!({"outcome": "click", "value": 70}))]})).await;
+        assert_eq!(totals(&shop).await, json!([1.0, 1.0, revenue, 1]), "a correction changes no report");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_keeps_an_order_in_the_reports_that_came_live_before_its_marked_line() {
+    let shop = Shop::with_cap(json!({"scope": "global", "limit": 9, "countOn": "conversion"})).await;
+    let order =
+        json!({"customerId": "lead", "offerId": "A", "outcome": "conversion", "orderId": "1", "conversionValue": 80});
+    shop.report("respond", order).await;
+    shop.node.clock.advance(DAY);
+    shop.import(json!({"history": [counted_order()]})).await;
+
+    shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+    assert_eq!(totals(&shop).await, json!([1.0, 1.0, 80.0, 1]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -68,10 +68,18 @@ async fn assert_full(shop: &Shop, path: &str, body: Value) {
     assert!(reply.status == 409 && reply.json().to_string().contains("factBytes"), "{path}: {}", reply.json());
 }
 
-/// Sends Order Completed as a server with Segment's SDK does, and returns the answer.
+/// Sends Order Completed for the order `1` as a server with Segment's SDK does, and returns the answer.
 pub(super) async fn complete_order(shop: &Shop, customer: &str, properties: Value) -> Value {
-    let message = json!({"type": "track", "event": "Order Completed", "userId": customer, "messageId": customer,
-        "properties": with(json!({"order_id": "1"}), properties)});
+    send_order(shop, customer, customer, with(json!({"order_id": "1"}), properties)).await
+}
+
+/// Like [`complete_order`], for any order and under a fresh `messageId`.
+pub(super) async fn track(shop: &Shop, customer: &str, properties: Value) -> Value {
+    send_order(shop, customer, &shop.fresh_key(), properties).await
+}
+
+async fn send_order(shop: &Shop, customer: &str, id: &str, properties: Value) -> Value {
+    let message = json!({"type": "track", "event": "Order Completed", "userId": customer, "messageId": id, "properties": properties});
     let credentials = STANDARD.encode(format!("{}:", key_of(Role::Channel)));
     let request = Request::post("/v1/batch").header("Authorization", format!("Basic {credentials}"));
 

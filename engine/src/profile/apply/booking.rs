@@ -239,13 +239,14 @@ impl InteractionHistory {
 }
 
 impl Unit {
-    /// Returns true if each claim that could need the unit is withheld or waits. Global caps see only live claims.
+    /// Returns true if no claim could need the unit, or if each is withheld or waits. Global caps see only live claims.
     fn is_unclaimed(&self, order: &OrderFacts) -> bool {
         let seen =
             order.reports().filter(|report| report.is_live() || matches!(self.account, TakeAccount::Profile { .. }));
         let mut claims = seen.filter_map(|report| report.claim).filter(|claim| claim.shown.offer == self.offer);
-        order.withheld.iter().chain(&order.candidates).any(|known| known.claim.shown.offer == self.offer)
-            && claims.all(|claim| claim.is_withheld())
+        let may_return =
+            order.withheld.iter().chain(&order.candidates).any(|known| known.claim.shown.offer == self.offer);
+        claims.all(|claim| may_return && claim.is_withheld())
     }
 
     /// Returns true if this unit of an earlier order lies in the same period of the same cap as the one that is `lacking`.

@@ -16,9 +16,9 @@ use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent};
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, OrderFacts, Source};
 use crate::profile::ledger::offer_facts::{Implied, OfferFacts, OutcomeFact, PropositionFact};
-use crate::profile::records::{Origin, Uncounted};
+use crate::profile::records::{Dimensions, Origin, Uncounted};
 use crate::profile::state::metrics::Trigger;
-use crate::profile::state::{Exposure, Profile};
+use crate::profile::state::{Exposure, OutcomeRecord, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::tallies::experiments::{ExperimentId, Participation};
 use crate::time::Timestamp;
@@ -33,9 +33,9 @@ impl<L: StateReader> Draft<'_, L> {
         order: &mut OrderFacts,
         seen: Option<OfferKey>,
     ) -> Vec<(Claim, Micros)> {
-        let Some(at) = order.received_at else { return Vec::new() };
-        let has_server =
-            order.leading_report().is_some_and(|report| report.source == Source::Server) || order.is_exported;
+        let Some(at) = order.arrived_at() else { return Vec::new() };
+        let is_exported = order.exported_purchase().is_some();
+        let has_server = is_exported || order.leading_report().is_some_and(|report| report.source == Source::Server);
         let has_live_support = |profile: &Profile, candidate: &Candidate| match candidate.claim.basis {
             Basis::Redemption(_) => has_server,
             Basis::Named | Basis::Mention => {
@@ -45,19 +45,18 @@ impl<L: StateReader> Draft<'_, L> {
         };
         order.provisional.retain(|candidate| !has_live_support(profile, candidate));
 
-        // The exporter has not taken a guess for a contact, so a repeat of its order must not either.
-        let is_exported = order.is_exported;
-        let is_guess =
-            |candidate: &Candidate| is_exported && profile.has_only_guessed_imports(candidate.claim.shown.offer, at);
         let is_supported = |candidate: &mut Candidate| {
             has_live_support(profile, candidate)
-                || !candidate.is_redemption() && profile.has_imported_support(candidate, at) && !is_guess(candidate)
+                || !candidate.is_redemption() && profile.has_imported_support(candidate, at)
         };
-        let mut supported: Vec<Candidate> = order.candidates.extract_if(.., is_supported).collect();
-        supported.retain(|candidate| !order.has_exported_claim(&candidate.claim, candidate.claim.origin.source.into()));
+        let supported: Vec<Candidate> = order.candidates.extract_if(.., is_supported).collect();
 
         let accept = |mut candidate: Candidate| {
-            let mut known = order.strengthen_claim(&candidate.claim);
+            if is_exported && candidate.claim.origin.source != Trust::Key {
+                return None;
+            }
+            let live = order.strengthen_claim(&candidate.claim);
+            let mut known = if is_exported { order.claim_like(&candidate.claim) } else { live };
 
             // A code that was used before the holdout converts, even if another report names the holdout's decision.
             if candidate.is_redemption() && !candidate.was_withheld(profile, at) {
@@ -152,13 +151,14 @@ impl<L: StateReader> Draft<'_, L> {
         candidate: Candidate,
         known: Option<Claim>,
     ) -> Option<(Claim, Micros)> {
-        let at = order.received_at?;
+        let at = order.arrived_at()?;
+        let is_exported = order.exported_purchase().is_some();
         let mut claim = Claim { origin: Origin { day: self.day, ..candidate.claim.origin }, ..candidate.claim };
         let offer = claim.shown.offer;
 
         let mut answer = Responded::default();
         let is_open = known.is_none() || profile.offer_facts().has_order(offer, order.hash);
-        if !claim.is_withheld() && is_open {
+        if !claim.is_withheld() && is_open && !is_exported {
             let proposition = profile.offer_facts().proposition_for(candidate.outcome(0, at));
             let proposed = proposition.map(|proposition| proposition.shown.into());
             (claim.shown, claim.inherited) = claim.shown.linked(claim.inherited, proposed);
@@ -177,7 +177,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let follows_order = candidate.is_redemption();
-        let report = order.leading_report().or_else(|| order.exported_purchase())?;
+        let report = order.exported_purchase().or(order.leading_report())?;
         let reported_at = report.at;
         let mut message = candidate.message;
         let value = if follows_order { order.balance().amount } else { message.amount };
@@ -205,7 +205,12 @@ impl<L: StateReader> Draft<'_, L> {
             spend = cost.spend;
         }
 
-        order.add(Fact { source: claim.origin.source.into(), at: reported_at, message, claim: Some(claim), feeds });
+        let fact = Fact { source: claim.origin.source.into(), at: reported_at, message, claim: Some(claim), feeds };
+        if is_exported {
+            order.add_to_export(fact);
+        } else {
+            order.add(fact);
+        }
         Some((claim, spend))
     }
 
@@ -235,13 +240,13 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Withdraws the provisional mentions whose imported impressions are gone. Returns their offers.
+    /// Withdraws the provisional mentions whose imported contacts are gone. Returns their offers.
     pub(super) fn withdraw_mentions(&mut self, id: &ProfileId, profile: &mut Profile) -> BTreeSet<OfferKey> {
         let mut offers = BTreeSet::new();
         let mut changes = Vec::new();
         let waiting = Vec::from_iter(profile.interactions.get_or_insert_default().orders.waiting_since(Timestamp(0)));
         for before in waiting {
-            let at = before.received_at.unwrap_or_default();
+            let at = before.arrived_at().unwrap_or_default();
             let mut after = before.clone();
             let lost =
                 Vec::from_iter(after.provisional.extract_if(.., |known| !profile.has_imported_support(known, at)));
@@ -268,7 +273,13 @@ impl<L: StateReader> Draft<'_, L> {
     /// Lets a mention wait again. A redemption of the same offer keeps the conversion, but implies no impression.
     fn withdraw_mention(&mut self, id: &ProfileId, profile: &mut Profile, order: &mut OrderFacts, mention: Candidate) {
         let is_same = |claim: &Claim| claim.subject() == mention.claim.subject();
-        let basis = order.live_claims().filter(is_same).map(|claim| claim.basis).min();
+        // An imported line always names its offer. Any other imported claim was accepted for an exported order.
+        let is_own = |fact: &Fact| {
+            let claim = fact.claim.filter(|claim| is_same(claim) && fact.message.refund.is_none());
+            claim.is_some_and(|claim| fact.is_live() || claim.basis != Basis::Named)
+        };
+        let own = order.facts.iter().filter(|fact| is_own(fact));
+        let basis = own.filter_map(|fact| Some(fact.claim?.basis)).min();
         if basis == Some(Basis::Named) {
             return;
         }
@@ -276,9 +287,7 @@ impl<L: StateReader> Draft<'_, L> {
         let index = profile.offer_facts().outcomes().position(|known| mention.is_outcome(known, order.hash));
         let removed = index.map(|index| self.remove_outcome(id, profile, index));
         if basis == Some(Basis::Mention) {
-            order.facts.retain(|fact| {
-                !fact.is_live() || fact.message.refund.is_some() || !fact.claim.as_ref().is_some_and(is_same)
-            });
+            order.facts.retain(|fact| !is_own(fact));
         } else if let Some(mut outcome) = removed {
             outcome.implied = None;
             let mut joined = self.add_outcome(id, profile, outcome, &mut Responded::default());
@@ -368,26 +377,52 @@ impl Profile {
         let unnamed = facts.outcomes_of(offer).filter(|known| !known.is_named);
         let implied = unnamed.filter(is_guess).filter_map(OutcomeFact::booked);
         let guessed = implied.filter(|booked| booked.is_in_profile && booked.at <= at).count();
-        !is_proposed && self.exposures.of_offer(offer).filter(is_earlier).nth(guessed).is_none()
+
+        // So is the impression that an exported order has implied.
+        let has_reacted = || {
+            history
+                .outcomes
+                .iter()
+                .any(|known| known.offer == offer && known.at <= at && known.is_exported() && !known.withheld)
+        };
+        let imported = self.guesses().iter().filter(|guess| guess.offer == offer && guess.at <= at && !has_reacted());
+        !is_proposed && self.exposures.of_offer(offer).filter(is_earlier).nth(guessed + imported.count()).is_none()
     }
 
-    /// Returns true if a server makes the claim, and an imported impression of its offer came by time `at`.
+    /// Returns the claims of `order` that an export prints as waiting. It leaves out one that an importer would accept
+    /// at once, because an aged outcome no longer shows that the earlier impression was a guess.
+    pub fn waiting_claims<'a>(&'a self, order: &'a OrderFacts) -> impl Iterator<Item = &'a Candidate> {
+        let has_contact = |waiting: &Candidate, at| self.knows(waiting.outcome(0, at), Trust::Key);
+        order.waiting_claims().filter(move |waiting| {
+            !order.arrived_at().is_some_and(|at| !waiting.is_redemption() && has_contact(waiting, at))
+        })
+    }
+
+    /// Returns true if a server makes the claim, and imported history shows a contact with its offer by time `at`.
+    /// O(orders + outcomes).
     fn has_imported_support(&self, candidate: &Candidate, at: Timestamp) -> bool {
-        let Claim { shown, origin, .. } = candidate.claim;
-        origin.source == Trust::Key && self.has_imported_impression(shown.offer, at)
+        let Claim { shown: Dimensions { offer, .. }, origin, .. } = candidate.claim;
+        let Some(history) = self.interactions.as_ref().filter(|_| origin.source == Trust::Key) else { return false };
+        let outcomes =
+            || history.outcomes.iter().filter(|known| known.offer == offer && known.at <= at && !known.withheld);
+
+        // An imported outcome with an `id` is stored as an order without one.
+        let is_contact = |report: &Fact| {
+            report.at <= at && report.claim.is_some_and(|claim| claim.shown.offer == offer && !claim.is_withheld())
+        };
+        let has_identified =
+            || history.orders.iter().any(|order| order.id.is_empty() && order.reports().any(is_contact));
+
+        self.has_imported_impression(offer, at)
+            || outcomes().any(OutcomeRecord::is_exported)
+            || outcomes().next().is_some() && has_identified()
     }
 
-    /// Returns true if exported orders may have implied all of the offer's imported impressions up to time `at`.
-    /// An export lists such a guess at the time of its order.
-    fn has_only_guessed_imports(&self, offer: OfferKey, at: Timestamp) -> bool {
-        let orders = self.interactions.iter().flat_map(|history| history.orders.iter());
-        let guessed = BTreeSet::from_iter(orders.flat_map(|order| order.times_of_exported_claims(offer)));
-        let mut earlier = self.exposures.of_offer(offer).filter(|seen| seen.is_imported() && seen.at() <= at);
-        earlier.all(|seen| guessed.contains(&seen.at()))
-    }
-
+    /// Returns true if an imported impression of the offer came by time `at`. A guess of the exporter does not count.
     pub(super) fn has_imported_impression(&self, offer: OfferKey, at: Timestamp) -> bool {
-        self.exposures.of_offer(offer).any(|seen| seen.is_imported() && seen.at() <= at)
+        let is_guess =
+            |seen: Exposure| self.guesses().iter().any(|guess| (guess.offer, guess.at) == (offer, seen.at()));
+        self.exposures.of_offer(offer).any(|seen| seen.is_imported() && seen.at() <= at && !is_guess(seen))
     }
 
     /// Returns true if live facts show a contact with the offer before the `outcome`. A page's own view proves nothing, so its

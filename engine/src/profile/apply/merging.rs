@@ -470,6 +470,7 @@ impl<L: StateReader> Draft<'_, L> {
         // These count toward the size limits, but become the target's only when they are reserved again.
         let promised = transfer.units.held.iter().filter(|unit| self.now() < unit.expires_at).count();
         let sides = [&*profile, &other].map(Profile::unnamed_outcomes);
+        let replaced = profile.guesses_replaced_in_merge(&other, self.now());
         let uplift = profile.take_in(other, key_scope(&from))?;
         let fits = profile.interactions.as_ref().is_none_or(|history| history.is_within_limits(promised));
         if !fits || profile.has_too_many_values(names.words()) {
@@ -489,8 +490,9 @@ impl<L: StateReader> Draft<'_, L> {
 
         self.log(&id, RecordBody::Merge(from.clone()));
         self.hear_again(&id, profile, sides);
-        self.merge_facts(&id, profile, &orders);
         self.merge_receipts(profile, &receipts);
+        self.withdraw_guesses(profile, replaced);
+        self.merge_facts(&id, profile, &orders);
         self.follow_links(&id, profile);
 
         // The clock of the source's shard may be ahead.

@@ -17,7 +17,6 @@ use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, Order, OrderFacts, Source, Unit, UnitState};
-use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
@@ -62,22 +61,21 @@ impl<L: StateReader> Draft<'_, L> {
         let (before, mut after) = history.open_order(order, order.hash);
         check_fit(&before, fact)?;
 
-        let is_repeated = before.has_exported(fact);
-        let source = if is_repeated { Source::Import } else { fact.source };
+        let is_exported = before.is_counted_elsewhere(fact);
+        let source = if is_exported { Source::Import } else { fact.source };
 
         after.promise = after.promise.or_else(|| order.promise.clone());
         after.forget_misfit(fact);
         let is_known_refund =
             after.facts.iter().any(|known| known.refund_id() == fact.refund_id() && known.source >= source);
 
-        // A page's repeat of an exported order must not stand in the way of the server's first report.
-        let is_ignored = is_repeated && fact.source.is_page();
-        let is_purchase = fact.is_live() && fact.is_outcome() && !order.is_refund() && !is_ignored;
-        after.is_exported |= is_purchase && before.received_at.is_none() && before.exported_purchase().is_some();
+        if fact.is_outcome() && fact.message.reported_by.is_some() || fact.is_of_code() && !fact.is_live() {
+            after.marked_at.get_or_insert(self.now());
+        }
 
         let converted = before.at_imported_rate(fact.clone());
-        if is_repeated {
-            after.add_repeat(converted);
+        if is_exported {
+            after.add_to_export(converted);
         } else {
             after.add(converted);
         }
@@ -93,7 +91,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(OrderError::OrderFull);
         }
 
-        if is_purchase && !after.is_redemption() {
+        if fact.is_live() && !is_exported && fact.is_outcome() && !order.is_refund() && !after.is_redemption() {
             self.note_arrival(id, history, (&before, &mut after), fact, order.is_excess)?;
         }
 
@@ -106,7 +104,7 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(Recorded { answer, ..recorded })
     }
 
-    /// Notes the time at which a live `report` has made its purchase known, and links a new order to experiments.
+    /// Notes the time at which a live `report` has made its purchase known, and links the order to experiments.
     ///
     /// # Errors
     /// Pages have reported too many orders of the profile today.
@@ -119,16 +117,15 @@ impl<L: StateReader> Draft<'_, L> {
         is_excess: bool,
     ) -> Result<(), OrderError> {
         // A page can invent orders at will.
-        let is_new = before.received_at.is_none() && !after.is_exported;
+        let is_new = before.received_at.is_none();
         if report.source.is_page() && is_new && history.page_orders_on(self.day) >= PAGE_ORDERS_PER_DAY {
             return Err(OrderError::TooManyFromPages);
         }
 
         after.provisional.retain(|known| report.claim.is_none_or(|named| named.subject() != known.claim.subject()));
+        after.has_earned_elsewhere |= is_new && before.has_exported_revenue();
         after.received_at = Some(before.arrival(report.source, report.stated_at(), self.now()));
-        if !after.is_exported {
-            self.join_experiments(id, history, before, after, report, is_excess);
-        }
+        self.join_experiments(id, history, before, after, report, is_excess);
         Ok(())
     }
 
@@ -283,7 +280,8 @@ impl<L: StateReader> Draft<'_, L> {
         answer: &mut Responded,
     ) -> Result<Cost, Refusal> {
         let known = profile.order(order.hash).unwrap_or_default();
-        let is_same = |other: Claim| other.subject() == claim.subject() && (respond.withheld || !other.is_withheld());
+        let subject = claim.subject();
+        let is_same = |other: Claim| other.subject() == subject && (respond.withheld || !other.is_withheld());
 
         // A proposition's first order is the outcome that a pixel may have reported without an order id.
         let has_sibling =
@@ -291,10 +289,13 @@ impl<L: StateReader> Draft<'_, L> {
         answer.repeat = known.live_claims().any(is_same) || is_repeat(profile, respond) && !has_sibling;
         claim.uncounted = respond.withheld.then_some(Uncounted::Holdout);
 
-        if known.has_exported_claim(claim, self.trust.into()) {
-            answer.repeat = true;
-            claim.uncounted.get_or_insert(Uncounted::Repeat);
-            return Ok(Cost::default());
+        if known.exported_report(respond.outcome, self.trust.into()).is_some() {
+            answer.repeat = known.claim_like(claim).is_some_and(is_same) || self.trust != Trust::Key;
+            if answer.repeat || respond.withheld {
+                claim.uncounted.get_or_insert(Uncounted::Repeat);
+                return Ok(Cost::default());
+            }
+            return Ok(self.charge_claim(profile, &known, (&respond.counts, &order.kept_caps), claim, answer));
         }
         if respond.withheld {
             let is_open = !order.names_ghost && !answer.repeat && respond.outcome != REDEMPTION;
@@ -339,7 +340,11 @@ impl<L: StateReader> Draft<'_, L> {
 
         // An import may have counted the order in the profile's caps.
         let is_needed = |take: &&CapTake| take.count_on == event && order.units.iter().all(|unit| unit.cap != take.cap);
-        let needed: Vec<CapTake> = caps.iter().filter(is_needed).copied().collect();
+        let mut needed: Vec<CapTake> = caps.iter().filter(is_needed).copied().collect();
+        if order.exported_report(claim.outcome, claim.origin.source.into()).is_some() {
+            needed.retain(|take| matches!(take.account, TakeAccount::Profile { .. }));
+        }
+
         let (charge, taken) =
             self.use_cap_units(profile, &needed, (offer, claim.proposition, event), &mut Vec::new(), answer);
 
@@ -381,6 +386,15 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(OrderError::Moved.into());
         }
 
+        // A profile redeems once for an order. Only a merge can bring it a second redemption.
+        let is_redeemed = |known: OrderFacts| known.is_redemption() && known.live_claims().next().is_some();
+        if history.orders.get(order.hash).is_some_and(is_redeemed) {
+            return Ok(Recorded::default());
+        }
+        if let Some(until) = record.waits_until {
+            return Ok(self.import_waiting(id, profile, (record, order), (at, until)));
+        }
+
         let mut units = Vec::new();
         if let Some(claim) = record.claim.filter(|_| !order.is_refund()) {
             let offer = claim.shown.offer;
@@ -396,6 +410,38 @@ impl<L: StateReader> Draft<'_, L> {
 
         let fact = order.fact(Source::Import, at, record.claim, &record.feeds);
         Ok(self.record_fact(id, profile, order, &fact, Cost { units, ..Cost::default() })?)
+    }
+
+    /// Adds a refund or a claim that was waiting at the time of its export. No report has counted it, so it waits as a
+    /// live one does. `until` is the end of the claim's outcome window.
+    fn import_waiting(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        (record, order): (&PastRecord, &Order),
+        (at, until): (Timestamp, Timestamp),
+    ) -> Recorded {
+        let (before, mut after) = profile.interactions.get_or_insert_default().open_order(order, order.hash);
+        let is_known = |claim: &Claim| {
+            // A redemption needs no contact, so a mention adds nothing to it.
+            let is_same =
+                |known: &Candidate| known.claim.subject() == claim.subject() && known.claim.basis <= claim.basis;
+            before.claim_like(claim).is_some() || before.waiting_claims().any(is_same)
+        };
+
+        if order.is_refund() {
+            after.add(order.fact(Source::Server, at, record.claim, &record.feeds));
+        } else if let Some(claim) = record.claim.filter(|claim| !is_known(claim)) {
+            // The leader plans the caps and the metrics when the claim is accepted.
+            let message = order.message.clone();
+            let kept_caps = order.kept_caps.clone();
+            after.add_candidate(Candidate { claim, caps: Vec::new(), message, kept_caps, feeds: Vec::new(), until });
+        }
+
+        if (&after.facts, &after.candidates) == (&before.facts, &before.candidates) {
+            return Recorded::default();
+        }
+        Recorded { is_new: true, ..self.store_order(id, profile, (before, after), Vec::new()) }
     }
 
     /// Adds the orders of a merged profile, whose counters and outcomes `profile` already includes, and attributes the
@@ -421,15 +467,13 @@ impl<L: StateReader> Draft<'_, L> {
         self.relink_all(id, profile);
         self.review_outcomes(id, profile);
 
-        let mut changes = Vec::new();
-        for before in versions.into_values() {
-            let mut after = before.iter().cloned().reduce(|own, other| own.union(&other)).unwrap_or_default();
-            if profile.interactions.get_or_insert_default().erased_copy_of(&after).is_some() {
-                after = self.withdraw_order(id, profile, after);
-            }
+        // Withdrawals come first, because a withdrawn order may have stood for another one's conversion in uplift.
+        let united = Vec::from_iter(versions.into_values().map(|before| (self.unite(id, profile, &before), before)));
 
+        let mut changes = Vec::new();
+        for (mut after, before) in united {
             // One id may have been enrolled, while the other has ordered.
-            let report = after.leading_report().filter(|_| !after.is_redemption() && !after.is_exported);
+            let report = after.leading_report().filter(|_| !after.is_redemption());
             if let Some((report, experiments)) = report.zip(profile.experiments()) {
                 // An order that an experiment has counted has passed the limit of its address.
                 let is_excess = after.is_excess && after.experiments.is_empty();
@@ -452,13 +496,40 @@ impl<L: StateReader> Draft<'_, L> {
         self.log_outcomes(id, records, Responded::default());
     }
 
-    /// Removes an order's outcomes, and returns the order without facts. Booking it gives back all that it has counted.
-    fn withdraw_order(&mut self, id: &ProfileId, profile: &mut Profile, order: OrderFacts) -> OrderFacts {
-        let is_own = |outcome: &OutcomeFact| outcome.order == NonZeroU64::new(order.hash);
-        while let Some(index) = profile.offer_facts().outcomes().position(is_own) {
+    /// Returns the union of the versions that two merged profiles have of an order. If reports have counted the order
+    /// before an erasure or in another system, booking the result gives back what it has counted again.
+    fn unite(&mut self, id: &ProfileId, profile: &mut Profile, versions: &[OrderFacts]) -> OrderFacts {
+        let repeated = match versions {
+            [live, copy] | [copy, live] if copy.is_copy_of_redemption(live) => {
+                return OrderFacts { units: [&*live.units, &*copy.units].concat(), ..live.clone() };
+            }
+            [own, other] if other.repeats(own) => Some(own.union_with_repeat(other)),
+            [own, other] if own.repeats(other) => Some(other.union_with_repeat(own)),
+            _ => None,
+        };
+        let is_repeated = repeated.is_some();
+        let union = || versions.iter().cloned().reduce(|own, other| own.union(&other));
+        let order = repeated.or_else(union).unwrap_or_default();
+
+        let is_erased = profile.interactions.get_or_insert_default().erased_copy_of(&order).is_some();
+        if is_repeated || is_erased {
+            self.withdraw_outcomes(id, profile, order.hash);
+        }
+        if is_erased {
+            return OrderFacts { id: order.id, hash: order.hash, units: order.units, ..OrderFacts::default() };
+        }
+        order
+    }
+
+    /// Removes the outcomes of the order with this `hash`, and its conversions from uplift.
+    fn withdraw_outcomes(&mut self, id: &ProfileId, profile: &mut Profile, hash: u64) {
+        let order = NonZeroU64::new(hash);
+        while let Some(index) = profile.offer_facts().outcomes().position(|outcome| outcome.order == order) {
             self.remove_outcome(id, profile, index);
         }
-        OrderFacts { id: order.id, hash: order.hash, units: order.units, ..OrderFacts::default() }
+
+        let withdrawn = profile.interactions.get_or_insert_default().experiments.withdraw_order(order);
+        self.tally(&id.tenant, withdrawn.into_iter().map(TallyUpdate::Contribution));
     }
 
     pub(super) fn log_outcomes(&mut self, id: &ProfileId, records: Vec<LoggedOutcome>, flags: Responded) {

@@ -1,16 +1,19 @@
 //! Adds imported records to a profile, each at its own time, and corrects or removes them (docs/adr/0071).
 
+use std::collections::BTreeMap;
+
+use crate::catalog::outcomes::{IMPRESSION, REDEMPTION};
 use crate::collections::SortDyn;
 use crate::keys::{CapKey, OfferKey, OutcomeKey};
 use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::fact_quota::Write;
-use crate::profile::apply::{Outcome, Refusal};
+use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords, Total};
 use crate::profile::ledger::event_log::EventFact;
-use crate::profile::ledger::facts::{Claim, Fact, Source, Unit, UnitState};
+use crate::profile::ledger::facts::{Basis, Claim, Fact, Source, Unit, UnitState};
 use crate::profile::ledger::readings::{Export, Progress};
-use crate::profile::ledger::receipts::{Effects, Receipt, Receipts, Stored};
+use crate::profile::ledger::receipts::{Effects, Guess, Receipt, Receipts, Stored};
 use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::time::Timestamp;
@@ -20,8 +23,8 @@ use crate::time::Timestamp;
 struct Stale {
     /// The offers and times of the removed outcomes.
     outcomes: Vec<(OfferKey, Timestamp)>,
-    /// True if an impression was removed.
-    has_lost_impression: bool,
+    /// True if an impression or an outcome without an order was removed.
+    has_lost_contact: bool,
     /// The greatest effect of a line on its export.
     progress: Progress,
 }
@@ -45,7 +48,7 @@ impl<L: StateReader> Draft<'_, L> {
         if stale.progress == Progress::Replacement {
             self.remove_replaced(&mut profile, &mut stale);
         }
-        if stale.has_lost_impression {
+        if stale.has_lost_contact {
             let offers = self.withdraw_mentions(&id, &mut profile);
             let answers = &profile.interactions.get_or_insert_default().answered;
             stale.outcomes.extend(answers.iter().filter(|(offer, _)| offers.contains(offer)));
@@ -121,13 +124,20 @@ impl<L: StateReader> Draft<'_, L> {
         let mut is_new = false;
         if let Some(order) = record.order.as_deref() {
             // A receipt outlasts its order, so that an old file counts nothing again.
-            if known.is_some() && profile.order(order.hash).is_none() {
+            // A code's refund must not undo the redemptions that a merge has brought since.
+            let is_code_refund = order.is_refund() && record.claim.is_some_and(|claim| claim.outcome == REDEMPTION);
+            if known.is_some() && (is_code_refund || profile.order(order.hash).is_none()) {
                 return Ok(false);
             }
 
-            is_new = self.import_order(id, profile, (record, order), at)?.is_new;
+            let recorded = self.import_order(id, profile, (record, order), at)?;
+            is_new = recorded.is_new;
+            self.log_outcomes(id, recorded.records, Responded::default());
+            if let Some(claim) = record.claim.filter(|_| order.id.is_empty()) {
+                self.confirm_mentions(id, profile, claim.shown.offer, at, false);
+            }
             receipt.effects.iter_mut().for_each(|effects| effects.note_caps(record, now));
-        } else {
+        } else if !record.is_withdrawn_guess(&receipt) {
             if known.is_none() {
                 is_new = self.add_entry(id, profile, record, at)?;
             }
@@ -170,6 +180,9 @@ impl<L: StateReader> Draft<'_, L> {
                 }
             }
             PastEntry::Impression(exposure, value) => {
+                if let Some(until) = record.implied_until {
+                    history.receipts.add_guess(Guess { offer: exposure.offer, at, until, digest: record.digest });
+                }
                 history.note_impression_value(exposure.moved_to(at), value);
                 profile.expose(exposure.moved_to(at).imported());
                 profile.replace_implied(exposure.offer, now);
@@ -181,6 +194,7 @@ impl<L: StateReader> Draft<'_, L> {
                 if is_positive {
                     history.note_positive(outcome.offer, at);
                 }
+                self.confirm_mentions(id, profile, outcome.offer, at, false);
             }
         }
         Ok(true)
@@ -254,6 +268,21 @@ impl<L: StateReader> Draft<'_, L> {
         self.has_stale_extremes |= incoming.start().is_some();
     }
 
+    /// Takes back what these impressions have counted. Their receipts stay, so that a repeated import adds nothing.
+    pub(super) fn withdraw_guesses(&mut self, profile: &mut Profile, guesses: impl IntoIterator<Item = Guess>) {
+        for Guess { digest, at, .. } in guesses {
+            let Some(mut receipt) = profile.receipts_mut().take(digest, at) else { continue };
+            self.undo(profile, digest, &receipt, &mut Stale::default());
+
+            if let Some(effects) = &mut receipt.effects {
+                effects.stored = Stored::Nowhere;
+                effects.caps.clear();
+                receipt.settled.extend(effects.feeds.drain(..).map(|feed| (feed.metric, feed.generation)));
+            }
+            profile.receipts_mut().insert(digest, &receipt);
+        }
+    }
+
     /// Takes back what a record has added. Returns false, and changes nothing, if that is no longer known.
     fn undo(&mut self, profile: &mut Profile, digest: u64, receipt: &Receipt, stale: &mut Stale) -> bool {
         let Some(Effects { at, stored, ref caps, ref feeds, .. }) = receipt.effects else { return false };
@@ -276,12 +305,14 @@ impl<L: StateReader> Draft<'_, L> {
             Stored::Outcome(outcome) => {
                 history.retract_outcome(&OutcomeRecord { at, ..outcome });
                 stale.outcomes.push((outcome.offer, at));
+                stale.has_lost_contact = true;
             }
             Stored::Impression(seen, value) => {
+                history.receipts.remove_guess(digest);
                 history.retract_impression_value(seen.moved_to(at), value);
                 profile.retract_imported(seen.moved_to(at));
                 profile.restore_implied(seen.offer, now);
-                stale.has_lost_impression = true;
+                stale.has_lost_contact = true;
             }
         }
 
@@ -302,17 +333,24 @@ impl<L: StateReader> Draft<'_, L> {
         stale: &mut Stale,
     ) -> bool {
         let Some(before) = history.orders.get(hash) else { return history.is_erased_order(hash) };
-        let is_meant = |fact: &Fact| !fact.is_live() && fact.message.variant == digest;
+        // An exported refund that waited is live, and stays once reports can have counted it.
+        let is_removable = |fact: &Fact| !fact.is_live() || fact.refund_id().is_some() && before.received_at.is_none();
+        let is_meant = |fact: &Fact| is_removable(fact) && fact.message.variant == digest;
         let mut after = before.clone();
         after.facts.retain(|fact| !is_meant(fact));
-        after.forget_lost_export();
+        after.candidates.retain(|waiting| waiting.message.variant != digest);
+        after.provisional.retain(|accepted| accepted.message.variant != digest);
 
         let mut freed = [Vec::new()];
         if let Some(&Fact { at, claim: Some(claim), .. }) = before.reports().find(|report| is_meant(report)) {
             // Another report of the same outcome has shared the units, and now needs them at its own time.
             let is_same = |other: Claim| other.subject() == claim.subject() && !other.is_withheld();
             let heir = after.reports().find(|report| report.claim.is_some_and(is_same)).map(|report| report.at);
-            let is_own = |unit: &mut Unit| caps.contains(&unit.cap) && (heir.is_none() || unit.at == at);
+            let is_own = |unit: &mut Unit| match claim.basis {
+                Basis::Named => caps.contains(&unit.cap) && (heir.is_none() || unit.at == at),
+                // A claim that has waited took its units later than its import.
+                Basis::Redemption(_) | Basis::Mention => unit.offer == claim.shown.offer,
+            };
             let units: Vec<Unit> = after.units.extract_if(.., is_own).collect();
 
             for unit in units {
@@ -323,6 +361,7 @@ impl<L: StateReader> Draft<'_, L> {
                 history.pass_on(&mut freed);
             }
             stale.outcomes.push((claim.shown.offer, at));
+            stale.has_lost_contact |= before.id.is_empty();
         }
         for unit in &freed[0] {
             self.return_unit(history, unit.cap, unit.account, unit.at);
@@ -334,6 +373,12 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl PastRecord {
+    /// Returns true if the record is an implied impression that a view or a merge has replaced.
+    fn is_withdrawn_guess(&self, receipt: &Receipt) -> bool {
+        let is_stored_nowhere = receipt.effects.as_ref().is_some_and(|effects| effects.stored == Stored::Nowhere);
+        matches!(self.entry, PastEntry::Impression(..)) && is_stored_nowhere
+    }
+
     /// Returns the receipt of a new record, before any metric has counted it.
     fn receipt(&self, now: Timestamp) -> Receipt {
         let stored = match self.entry {
@@ -400,6 +445,35 @@ impl Effects {
 }
 
 impl Profile {
+    pub(super) fn guesses(&self) -> &[Guess] {
+        self.interactions.as_ref().map_or(&[], |history| history.receipts.guesses())
+    }
+
+    /// Returns the guesses of two profiles that their merge replaces. Of two guesses about one offer, this profile's stays.
+    pub(super) fn guesses_replaced_in_merge(&self, other: &Profile, now: Timestamp) -> Vec<Guess> {
+        let is_reported = |profile: &Profile, guess: &Guess| {
+            let mut views = profile.offer_facts().outcomes_of(guess.offer).filter(|known| known.outcome == IMPRESSION);
+            profile.has_imported_impression(guess.offer, now)
+                || views.any(|view| view.proposition().is_none() || view.shown.at() < guess.at)
+        };
+        let is_guessed_here = |guess: &Guess| self.guesses().iter().any(|own| own.offer == guess.offer);
+
+        let own = self.guesses().iter().filter(|guess| is_reported(other, guess));
+        let incoming = other.guesses().iter().filter(|guess| is_reported(self, guess) || is_guessed_here(guess));
+        own.chain(incoming).filter(|guess| now < guess.until).copied().collect()
+    }
+
+    /// Returns the impressions that outcomes without a proposition have implied, here or at an exporter. Each has its
+    /// offer and time, and the end of its outcome's window.
+    pub fn implied_impressions(&self) -> BTreeMap<(OfferKey, Timestamp), Timestamp> {
+        let unlinked = self.offer_facts().outcomes().iter().filter(|known| known.proposition().is_none());
+        let live = unlinked.filter(|known| known.outcome != IMPRESSION).filter_map(|known| {
+            let booked = known.booked().filter(|booked| booked.is_in_profile)?;
+            Some(((known.shown.offer, booked.at), known.until))
+        });
+        live.chain(self.guesses().iter().map(|guess| ((guess.offer, guess.at), guess.until))).collect()
+    }
+
     /// Drops the receipts of all exports, which took no room at the exporter. O(1) for a profile that has not moved.
     pub(super) fn forget_exports(&mut self) {
         let Some(history) = &mut self.interactions else { return };

@@ -93,6 +93,9 @@ impl<L: StateReader> Draft<'_, L> {
         let mut logged = respond.logged(self.origin());
         let mut charge = Charge::default();
         if !repeat && !respond.withheld {
+            // This comes first, so that a view gets the units of the guess that it replaces.
+            self.replace_guess(profile, respond);
+
             let joined = self.join(id, profile, respond, now, &mut answer)?;
             logged.proposition = joined.proposition;
             answer.repeat = joined.confirmed.is_some();
@@ -131,6 +134,19 @@ impl<L: StateReader> Draft<'_, L> {
             self.confirm_mentions(id, profile, respond.offer, seen_at, true);
         }
         Ok(answer)
+    }
+
+    /// Withdraws an imported guess, if `respond` is a view of its offer that joins no proposition.
+    fn replace_guess(&mut self, profile: &mut Profile, respond: &Respond) {
+        let now = self.now();
+        let open = profile.guesses().iter().find(|guess| guess.offer == respond.offer && now < guess.until);
+        let Some(&guess) = open.filter(|_| respond.outcome == IMPRESSION && respond.proposition.is_none()) else {
+            return;
+        };
+
+        if profile.offer_facts().proposition_for(respond.fact(self.origin(), now)).is_none() {
+            self.withdraw_guesses(profile, [guess]);
+        }
     }
 
     /// Returns true for a page's click without a token, or its view that finds no proposition, after another such

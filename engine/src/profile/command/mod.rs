@@ -216,7 +216,7 @@ impl ShardOp {
         }
     }
 
-    /// Returns true if the operation can change reports. An imported impression can show that a live order followed an offer.
+    /// Returns true if the operation can change reports. An imported contact can show that a live order followed an offer.
     pub fn is_reported(&self) -> bool {
         matches!(
             self,

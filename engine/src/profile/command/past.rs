@@ -18,7 +18,7 @@ use crate::profile::command::planning::counted_event;
 use crate::profile::command::summary::{Exemptions, Summary};
 use crate::profile::command::{CountEvent, Counted};
 use crate::profile::ledger::event_log::EventBody;
-use crate::profile::ledger::facts::{Claim, Order, OrderReport, Source};
+use crate::profile::ledger::facts::{Basis, Claim, Order, OrderReport, Source};
 use crate::profile::ledger::readings::{Export, ExportPosition};
 use crate::profile::ledger::receipts::plain_digest;
 use crate::profile::records::{Dimensions, Uncounted};
@@ -75,6 +75,19 @@ pub struct PastRequest<'a> {
     pub withheld: bool,
     /// The source for which the reports of the exporting system have counted the order.
     pub reported_by: Option<Source>,
+    /// Present for an impression that an outcome has implied at the exporter: the end of that outcome's window.
+    pub implied_until: Option<Timestamp>,
+    /// Present if the conversion or the refund did not count yet at the time of its export.
+    pub waits_for: Option<Awaited>,
+}
+
+/// The fact without which an exported conversion or refund does not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Awaited {
+    /// An earlier contact with the offer whose coupon or product the order lists.
+    Contact,
+    /// A server's report of the order.
+    Order,
 }
 
 /// A command that adds past records to one profile: all of them, or none. It changes no global cap, report or tally.
@@ -136,6 +149,10 @@ pub struct PastRecord {
     pub(crate) order: Option<Box<Order>>,
     /// The offer and the outcome of an order.
     pub(crate) claim: Option<Claim>,
+    /// See [`PastRequest::implied_until`].
+    pub(crate) implied_until: Option<Timestamp>,
+    /// Present if the record [waits](PastRequest::waits_for): the end of the outcome window of its conversion.
+    pub(crate) waits_until: Option<Timestamp>,
 }
 
 /// The entry that a past record adds to its profile's history.
@@ -186,6 +203,8 @@ impl PastRecord {
             order,
             withheld,
             reported_by,
+            implied_until,
+            waits_for,
         } = request;
         // An export names each category.
         let category = category.or_else(|| catalog.category_of(offer.filter(|_| position.is_none())?));
@@ -211,7 +230,12 @@ impl PastRecord {
                 PastEntry::Impression(shown.at(at), value.map(|amount| amount.value))
             } else if order.is_some() {
                 let uncounted = withheld.then_some(Uncounted::Holdout);
-                claim = Some(Claim { uncounted, ..Claim::new(shown, outcome.key, outcome.sentiment) });
+                let basis = match waits_for.filter(|_| order.as_ref().is_some_and(|order| order.refund.is_none())) {
+                    None => Basis::Named,
+                    Some(Awaited::Contact) => Basis::Mention,
+                    Some(Awaited::Order) => Basis::Redemption(at),
+                };
+                claim = Some(Claim { uncounted, basis, ..Claim::new(shown, outcome.key, outcome.sentiment) });
                 PastEntry::None
             } else {
                 let record = OutcomeRecord { value, withheld, ..OutcomeRecord::new(at, shown, outcome.key) };
@@ -259,6 +283,8 @@ impl PastRecord {
             feeds,
             order,
             claim,
+            implied_until,
+            waits_until: waits_for.map(|_| now.now.plus_ms(catalog.outcome_window_ms())),
         }
     }
 

@@ -265,7 +265,9 @@ impl<'a> Exported<'a> {
 
         let mut imported = OrderFacts { facts: order.for_export(), ..order.clone() };
         for (line, fact) in imported.facts.iter_mut().enumerate() {
-            self.import_fact(RecordId::Order(order.hash, line), fact, &metrics);
+            // Each redemption counts by itself, so a later one outranks none.
+            let counted = if fact.is_of_code() { &[][..] } else { &metrics };
+            self.import_fact(RecordId::Order(order.hash, line), fact, counted);
         }
         let mut derived = contribution(&imported).metrics;
         derived.retain(is_recent);

@@ -153,7 +153,7 @@ impl OrderFacts {
     pub fn for_export(&self) -> Vec<Fact> {
         // An imported refund would undo the redemptions of all merged profiles.
         if self.is_redemption() && !self.is_undone() {
-            return self.redemptions().filter(|redemption| self.refunds_of(redemption).is_empty()).cloned().collect();
+            return self.reports().filter(|redemption| self.refunds_of(redemption).is_empty()).cloned().collect();
         }
 
         let balance = self.balance();
@@ -206,16 +206,15 @@ pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
     }
     if !order.is_redemption() {
         counts.add_purchase(order.facts.iter(), &order.experiments, order.origin);
-        if order.is_exported {
-            // The revenue is the old system's. Its refunds may be imported, so only the profile knows if it stands.
-            counts.global_units = counts.global_units.min(counts.profile_units);
+        if order.has_earned_elsewhere {
             counts.lines.iter_mut().for_each(|line| line.revenue = Micros(0));
+            counts.reactions.iter_mut().for_each(|(_, reaction)| reaction.value = Micros(0));
         }
         return counts;
     }
 
     // Each redemption was a discount of its own.
-    for redemption in order.redemptions() {
+    for redemption in order.reports() {
         counts.add_purchase(order.refunds_of(redemption).into_iter().chain([redemption]), &[], order.origin);
     }
     counts
@@ -267,17 +266,17 @@ impl Contribution {
 /// Returns the reports that no more trusted one outranks. An event that only mentions its order, as one about shipping does,
 /// outranks only its own type, and such events from pages.
 fn most_trusted<'a>(mut reports: Vec<&'a Fact>) -> Vec<&'a Fact> {
-    let of_all = reports.iter().map(|report| report.rank()).max();
-    let of_outcomes = reports.iter().filter(|report| report.is_outcome()).map(|report| report.rank()).max();
+    let of_all = reports.iter().map(|report| report.source).max();
+    let of_outcomes = reports.iter().filter(|report| report.is_outcome()).map(|report| report.source).max();
     let mut by_type: BTreeMap<&'a str, Source> = BTreeMap::new();
     for &report in &reports {
-        let best = by_type.entry(report.message.name.as_str()).or_insert(report.rank());
-        *best = report.rank().max(*best);
+        let best = by_type.entry(report.message.name.as_str()).or_insert(report.source);
+        *best = report.source.max(*best);
     }
 
     reports.retain(|report| {
         let needed = if report.source.is_page() && !report.is_outcome() { of_all } else { of_outcomes };
-        Some(report.rank()) >= needed && by_type.get(report.message.name.as_str()) == Some(&report.rank())
+        Some(report.source) >= needed && by_type.get(report.message.name.as_str()) == Some(&report.source)
     });
     reports
 }

@@ -1,9 +1,15 @@
-//! Recognizes the repeats of an order that another system's reports have counted (docs/adr/0083).
+//! Orders that another system's reports have counted (docs/adr/0083).
 //!
-//! Law "Once across a move": sending an exported order or refund to the importer again changes no number there.
+//! Such an order is *exported*. Whatever arrives for it later is stored as an imported fact, which only the profile counts.
+//!
+//! Law "Once across a move": an order is in the reports and budgets of the system that has heard of it first.
 
-use crate::keys::OfferKey;
-use crate::profile::ledger::facts::{Claim, Fact, OrderFacts, Source};
+use std::cmp::Reverse;
+
+use crate::catalog::outcomes::CONVERSION;
+use crate::keys::OutcomeKey;
+use crate::profile::command::trust::Trust;
+use crate::profile::ledger::facts::{Candidate, Claim, Fact, OrderFacts, Source};
 use crate::time::Timestamp;
 
 impl Fact {
@@ -12,22 +18,14 @@ impl Fact {
         if self.is_live() { Some(self.source) } else { self.message.reported_by }
     }
 
-    /// Returns the source by which the report ranks among those of its order.
-    pub(super) fn rank(&self) -> Source {
-        if self.message.follows_export { self.source.min(Source::Import) } else { self.source }
+    /// Returns the outcome type of the report; `None` for an event that is no purchase.
+    fn outcome(&self) -> Option<OutcomeKey> {
+        self.is_outcome().then(|| self.claim.map_or(CONVERSION, |claim| claim.outcome))
     }
 
-    /// Returns true if reports that have counted `self` would count nothing more for `other`.
-    fn covers(&self, other: &Fact) -> bool {
-        match other.claim {
-            Some(claim) => self.covers_claim(&claim),
-            None if other.is_outcome() => self.is_outcome(),
-            None => self.way() == other.way(),
-        }
-    }
-
-    fn covers_claim(&self, other: &Claim) -> bool {
-        self.claim.is_some_and(|own| own.subject() == other.subject() && (other.is_withheld() || !own.is_withheld()))
+    /// Returns true if both are outcomes or events of one type.
+    fn is_of_same_kind(&self, other: &Fact) -> bool {
+        self.outcome() == other.outcome() && (self.is_outcome() || self.way() == other.way())
     }
 
     /// Returns true if the two would be one fact, had they come from one source.
@@ -44,83 +42,137 @@ impl OrderFacts {
     /// Returns the most trusted source for which `report` has counted, here or in the system that it was imported from.
     pub(super) fn reporter_of(&self, report: &Fact) -> Option<Source> {
         let is_purchase = report.refund_id().is_none() && !self.is_redemption();
-        self.reports().filter(|known| is_purchase && known.covers(report)).filter_map(Fact::counted_source).max()
+        let alike = self.reports().filter(|known| is_purchase && known.is_of_same_kind(report));
+        alike.filter_map(Fact::counted_source).max()
     }
 
-    /// Returns the earliest purchase that another system has counted for a server.
+    /// Returns the report of an `outcome` that another system has counted for `source` or a better one, unless the order
+    /// has a live one.
+    pub(crate) fn exported_report(&self, outcome: OutcomeKey, source: Source) -> Option<&Fact> {
+        let reports = || self.reports().filter(move |report| report.outcome() == Some(outcome));
+        let counted = reports().filter(|report| report.message.reported_by >= Some(source));
+        counted.min_by_key(|report| Reverse(report.message.reported_by)).filter(|_| !reports().any(Fact::is_live))
+    }
+
+    /// Returns the purchase that another system has counted for a server, unless the order has a live one.
     pub(crate) fn exported_purchase(&self) -> Option<&Fact> {
-        self.reports().find(|report| report.is_outcome() && report.message.reported_by == Some(Source::Server))
+        self.exported_report(CONVERSION, Source::Server)
     }
 
-    /// Forgets that the order has arrived, if that was only as a repeat of an exported purchase that is gone.
-    pub(crate) fn forget_lost_export(&mut self) {
-        if self.is_exported && self.exported_purchase().is_none() && self.leading_report().is_none() {
-            self.is_exported = false;
-            self.received_at = None;
+    /// Returns the time before which a contact can have led to the order; `None` until its purchase is known.
+    pub(crate) fn arrived_at(&self) -> Option<Timestamp> {
+        self.exported_purchase().map(|purchase| purchase.at).or(self.received_at)
+    }
+
+    /// Returns true if another system has counted a server's outcome of the order with its revenue.
+    pub(crate) fn has_exported_revenue(&self) -> bool {
+        let marked = self.reports().filter(|report| report.message.reported_by == Some(Source::Server));
+        let mut valued = marked.filter(|report| report.message.amount.is_some());
+        valued.any(|report| report.claim.is_some_and(|claim| !claim.is_withheld()))
+    }
+
+    /// Returns true if this version of the order was imported with its revenue before `live`, another profile's, arrived.
+    pub(super) fn has_earned_before(&self, live: &OrderFacts) -> bool {
+        self.received_at.is_none() && self.was_imported_before(live.received_at) && self.has_exported_revenue()
+    }
+
+    fn was_imported_before(&self, at: Option<Timestamp>) -> bool {
+        self.marked_at.zip(at).is_some_and(|(marked_at, at)| marked_at < at)
+    }
+
+    /// Returns true if this redemption was only imported, and `live` had it by then. A shop writes to both systems then.
+    pub(crate) fn is_copy_of_redemption(&self, live: &OrderFacts) -> bool {
+        let is_earlier = |report: &Fact| report.is_live() && !self.was_imported_before(Some(report.at));
+        self.is_redemption() && !self.facts.iter().any(Fact::is_live) && live.reports().any(is_earlier)
+    }
+
+    /// Returns a claim of any source on the same offer and outcome. One that counts comes before a withheld one.
+    pub(crate) fn claim_like(&self, claim: &Claim) -> Option<Claim> {
+        let known = self.reports().filter_map(|report| report.claim);
+        known.filter(|known| known.subject() == claim.subject()).min_by_key(Claim::is_withheld)
+    }
+
+    /// Returns the servers' claims that do not count yet. A page's claim needs a proposition, and those do not move.
+    pub(crate) fn waiting_claims(&self) -> impl Iterator<Item = &Candidate> {
+        self.candidates
+            .iter()
+            .filter(|waiting| waiting.claim.origin.source == Trust::Key && self.claim_like(&waiting.claim).is_none())
+    }
+
+    /// Returns true if `fact` is a server's refund that no report can have counted yet, because its order is unknown.
+    pub fn awaits_order(&self, fact: &Fact) -> bool {
+        fact.refund_id().is_some()
+            && fact.source == Source::Server
+            && !self.is_redemption()
+            && !self.balance().is_confirmed()
+    }
+
+    /// Returns true if `fact` is live, but belongs to what another system has counted.
+    pub(crate) fn is_counted_elsewhere(&self, fact: &Fact) -> bool {
+        let is_marked = |known: &Fact| known.message.reported_by >= Some(fact.source);
+        let is_imported = |id| self.facts.iter().any(|known| !known.is_live() && known.refund_id() == Some(id));
+        let is_unreported_here = self.received_at.is_none() || self.exported_purchase().is_some();
+        match (fact.refund_id(), fact.outcome()) {
+            _ if !fact.is_live() => false,
+            (Some(id), _) => is_unreported_here && self.reports().any(is_marked) && is_imported(id),
+            (None, Some(outcome)) => self.exported_report(outcome, fact.source).is_some(),
+            (None, None) => self.reports().any(|known| is_marked(known) && known.is_of_same_kind(fact)),
         }
     }
 
-    /// Returns the time of each report for `offer` that another system has counted.
-    pub(crate) fn times_of_exported_claims(&self, offer: OfferKey) -> Vec<Timestamp> {
-        let exported = self.reports().filter(|report| report.message.reported_by.is_some());
-        let of_offer = exported.filter(|report| report.claim.is_some_and(|claim| claim.shown.offer == offer));
-        of_offer.map(|report| report.at).collect()
-    }
-
-    /// Returns true if some of the `selected` reports have counted for `source` or a better one, and none has made the
-    /// order count here. A further offer of an exported order does not.
-    fn is_counted_elsewhere(&self, source: Source, selected: impl Fn(&Fact) -> bool) -> bool {
-        let reports = || self.reports().filter(|report| selected(report));
-        let counts_here = reports().any(|report| report.is_live() && !report.message.follows_export);
-        !counts_here && reports().any(|report| report.message.reported_by >= Some(source))
-    }
-
-    /// Returns true if a live `claim` only repeats one that another system's reports have counted.
-    pub(crate) fn has_exported_claim(&self, claim: &Claim, source: Source) -> bool {
-        self.is_counted_elsewhere(source, |report| report.covers_claim(claim))
-    }
-
-    /// Returns true if `fact` is live, and only repeats a report or a refund that another system has counted.
-    pub(crate) fn has_exported(&self, fact: &Fact) -> bool {
-        if !fact.is_live() {
-            return false;
-        }
-        let Some(id) = fact.refund_id() else {
-            return self.is_counted_elsewhere(fact.source, |report| report.covers(fact));
-        };
-
-        // A live purchase needs its live refunds. A live event, such as one about shipping, does not.
-        let is_imported = self.facts.iter().any(|known| !known.is_live() && known.refund_id() == Some(id));
-        is_imported && self.is_counted_elsewhere(fact.source, |report| !report.is_live() || report.is_outcome())
-    }
-
-    /// Keeps what a server's repeat of an exported report adds to it, such as a larger amount. That is stored as a further
-    /// imported fact, which only the profile counts. A page's repeat adds nothing, because every import outranks it.
-    pub(crate) fn add_repeat(&mut self, mut repeat: Fact) {
-        if repeat.source.is_page() || repeat.refund_id().is_some() {
+    /// Keeps what such a fact adds, such as a larger amount or a further offer. A page's adds nothing, because every
+    /// import outranks it.
+    pub(crate) fn add_to_export(&mut self, mut fact: Fact) {
+        if fact.source.is_page() || fact.refund_id().is_some() {
             return;
         }
 
         // An earlier repeat already includes the imported report.
-        let variant = repeat.message.variant;
-        let same = self.reports().filter(|known| !known.is_live() && known.is_same_report(&repeat));
+        let variant = fact.message.variant;
+        let same = self.reports().filter(|known| !known.is_live() && known.is_same_report(&fact));
         if let Some(known) = same.max_by_key(|known| known.message.variant == variant) {
             // The export has decided which metrics count the report.
-            repeat.feeds.retain(|feed| known.feeds.iter().any(|own| own.series() == feed.series()));
+            fact.feeds.retain(|feed| known.feeds.iter().any(|own| own.series() == feed.series()));
 
             let mut united = known.clone();
-            united.absorb(repeat);
+            united.absorb(fact);
             if united == *known {
                 return;
             }
-            repeat = united;
-        } else if let Some(purchase) = self.exported_purchase().filter(|_| repeat.is_outcome()) {
-            repeat.at = purchase.at;
+            fact = united;
+        } else if let Some(exported) = fact.outcome().and_then(|outcome| self.exported_report(outcome, fact.source)) {
+            fact.at = exported.at;
         }
 
-        repeat.source = Source::Import;
-        repeat.message.variant = variant;
-        repeat.message.reported_by = Some(Source::Server);
-        self.add(repeat);
+        fact.source = Source::Import;
+        fact.message.variant = variant;
+        fact.message.reported_by = Some(Source::Server);
+        self.add(fact);
+    }
+
+    /// Returns true if this order came live after `exported`, another profile's version of it, had been imported.
+    /// One that came earlier stays in the reports, because a shop may write to both systems before it switches.
+    pub(crate) fn repeats(&self, exported: &OrderFacts) -> bool {
+        let mut outcomes = self.reports().filter(|report| report.is_live() && report.is_outcome());
+        exported.was_imported_before(self.received_at) && outcomes.all(|report| exported.is_counted_elsewhere(report))
+    }
+
+    /// Returns the union with an order that [repeats](OrderFacts::repeats) this one, as if it had come after the merge.
+    pub(crate) fn union_with_repeat(&self, repeat: &OrderFacts) -> OrderFacts {
+        let (repeated, facts): (Vec<_>, _) =
+            repeat.facts.iter().cloned().partition(|fact| self.is_counted_elsewhere(fact));
+        let candidates = [repeat.candidates.clone(), repeat.withheld.clone()].concat();
+        let rest = OrderFacts {
+            facts,
+            candidates,
+            received_at: None,
+            withheld: Vec::new(),
+            experiments: Vec::new(),
+            ..repeat.clone()
+        };
+
+        let mut union = self.union(&rest);
+        repeated.into_iter().for_each(|fact| union.add_to_export(fact));
+        union
     }
 }

@@ -37,10 +37,8 @@ impl Packed {
     fn new(order: &OrderFacts) -> Self {
         let bytes: Arc<[u8]> = codec::encode(order).into();
         let lacks_unit = order.units.iter().any(|unit| unit.state == UnitState::Refused);
-        let waits_since = order
-            .received_at
-            .filter(|_| !order.candidates.is_empty() || !order.provisional.is_empty())
-            .unwrap_or_default();
+        let is_waiting = !order.candidates.is_empty() || !order.provisional.is_empty();
+        let waits_since = is_waiting.then(|| order.arrived_at()).flatten().unwrap_or_default();
         Packed { hash: order.hash, until: order.until, lacks_unit, waits_since, bytes }
     }
 

@@ -74,7 +74,8 @@ pub struct Candidate {
     pub claim: Claim,
     /// The caps that count the outcome or its implied impression.
     pub caps: Vec<CapTake>,
-    pub(crate) message: Message,
+    /// The report that the claim becomes.
+    pub message: Message,
     pub(crate) kept_caps: Vec<CapKey>,
     /// The metrics that count the outcome or its implied impression.
     pub(crate) feeds: Vec<Feed>,
@@ -119,14 +120,13 @@ pub struct Message {
     /// Present if the message is a refund.
     pub refund: Option<RefundId>,
     /// Tells apart the reports of one type and offer: a hash of an event's details, or of a history line's identity.
-    /// A live redemption and its refund have the number of their profile among the merged ones.
     pub variant: u64,
+    /// For a redemption and its refund: the number of their profile among the merged ones.
+    pub redeemer: u32,
     /// True for a refund that a merged profile has reported too. It counts nothing, but its key stays known.
     pub is_copy: bool,
     /// For an imported report: the source for which the reports of the exporting system have counted it.
     pub reported_by: Option<Source>,
-    /// True for a live report of an exported order. It does not outrank the imported ones, which were a server's too.
-    pub follows_export: bool,
 }
 
 /// The origin of a fact, in rising order of trust.
@@ -229,9 +229,10 @@ pub struct OrderFacts {
     pub promise: Option<Box<Promise>>,
     /// The time at which the order [arrived](OrderFacts::arrival). Only earlier propositions can have led to it.
     pub(crate) received_at: Option<Timestamp>,
-    /// True if the order first arrived as a repeat of one that another system had counted. It then earns no revenue, and
-    /// joins no experiment.
-    pub(crate) is_exported: bool,
+    /// The time at which the order first got an imported redemption, or an imported outcome with [`Message::reported_by`].
+    pub(crate) marked_at: Option<Timestamp>,
+    /// True if the order first came live with another outcome than the one whose revenue another system had counted.
+    pub(crate) has_earned_elsewhere: bool,
     /// The caller of the leading report, and the day on which it arrived.
     pub(crate) origin: Origin,
     /// True if that caller's IP address had exceeded its daily limit of visitors.
@@ -240,7 +241,7 @@ pub struct OrderFacts {
     pub candidates: Vec<Candidate>,
     /// The withheld claims that count if a merge shows that the customer had met their offer.
     pub(crate) withheld: Vec<Candidate>,
-    /// The counted mentions that only imported impressions support. They wait again if those are removed.
+    /// The counted mentions that only imported contacts support. They wait again if those are removed.
     pub(crate) provisional: Vec<Candidate>,
     pub(crate) units: Vec<Unit>,
     /// The experiments whose window holds the order's time.
@@ -385,13 +386,14 @@ impl Fact {
     /// Returns what makes two messages about one order the same fact.
     fn identity(&self) -> impl PartialEq {
         let report = (self.way(), self.message.variant, self.claim.is_some_and(|claim| claim.is_withheld()));
-        let profile = self.is_live_redemption().then_some(self.message.variant);
-        (self.source, profile, self.refund_id().ok_or(report))
+        // An imported redemption is known by its line, which can come again after a merge.
+        let redeemer = (self.is_live() || self.message.refund.is_some()).then_some(self.message.redeemer);
+        (self.source, redeemer, self.refund_id().ok_or(report))
     }
 
-    /// Returns true for a checkout's redemption of a code, or its refund.
-    fn is_live_redemption(&self) -> bool {
-        self.is_live() && self.claim.is_some_and(|claim| claim.outcome == REDEMPTION)
+    /// Returns true for the redemption of a code, or its refund.
+    pub(crate) fn is_of_code(&self) -> bool {
+        self.claim.is_some_and(|claim| claim.outcome == REDEMPTION)
     }
 
     /// Adds what a repeat of this report knows: a larger amount, further metrics, and a claim that counts.
@@ -478,7 +480,7 @@ impl OrderFacts {
     /// dates the order back no further than the first server does. An exported order keeps the time of its purchase.
     pub(crate) fn arrival(&self, source: Source, stated: Timestamp, now: Timestamp) -> Timestamp {
         match self.received_at {
-            Some(of_page) if source == Source::Server && self.stated_by_server().is_none() && !self.is_exported => {
+            Some(of_page) if source == Source::Server && self.stated_by_server().is_none() => {
                 of_page.max(stated.min(now))
             }
             Some(known) => known,
@@ -500,24 +502,18 @@ impl OrderFacts {
 
     /// Returns true if these are the facts of a code's redemption.
     pub fn is_redemption(&self) -> bool {
-        self.facts.iter().any(|fact| fact.claim.is_some_and(|claim| claim.outcome == REDEMPTION))
-    }
-
-    /// Returns the redemptions that count, if these are the facts of a code.
-    pub(super) fn redemptions(&self) -> impl Iterator<Item = &Fact> {
-        let source = self.reports().map(|report| report.source).max();
-        self.reports().filter(move |report| Some(report.source) == source)
+        self.facts.iter().any(Fact::is_of_code)
     }
 
     /// Returns the refunds that undo a redemption. Those of another profile, from before a merge, do not.
     pub(super) fn refunds_of(&self, redemption: &Fact) -> Vec<&Fact> {
-        let is_own = |refund: &Fact| !redemption.is_live() || refund.message.variant == redemption.message.variant;
+        let is_own = |refund: &Fact| refund.message.redeemer == redemption.message.redeemer;
         self.facts.iter().filter(|fact| fact.message.refund.is_some() && is_own(fact)).collect()
     }
 
     /// Returns true if each redemption of the code was refunded.
     pub(crate) fn is_undone(&self) -> bool {
-        self.redemptions().all(|redemption| !self.refunds_of(redemption).is_empty())
+        self.reports().all(|redemption| !self.refunds_of(redemption).is_empty())
     }
 
     /// Returns the accounts of the global caps that the order has a unit of, or may need one of.
@@ -560,19 +556,13 @@ impl OrderFacts {
         self.live_claims().filter(|known| known.subject() == claim.subject()).min_by_key(Claim::is_withheld)
     }
 
-    /// Adds a reported fact. A code's refund undoes each redemption that is known by now. An exported order keeps its time.
-    pub(crate) fn add(&mut self, mut fact: Fact) {
-        fact.message.follows_export = self.is_exported && fact.is_live() && fact.message.refund.is_none();
-        if let Some(purchase) = self.exported_purchase().filter(|_| fact.message.follows_export && fact.is_outcome()) {
-            fact.at = fact.at.min(purchase.at);
-        }
-
-        if fact.is_live_redemption() && fact.message.refund.is_some() {
-            let live = self.reports().filter(|report| report.is_live());
-            let profiles: Vec<u64> = live.map(|report| report.message.variant).collect();
-            for variant in profiles {
+    /// Adds a reported fact. A code's refund undoes each redemption that is known by now.
+    pub(crate) fn add(&mut self, fact: Fact) {
+        if fact.is_of_code() && fact.message.refund.is_some() {
+            let redeemers = Vec::from_iter(self.reports().map(|report| report.message.redeemer));
+            for redeemer in redeemers {
                 let mut refund = fact.clone();
-                refund.message.variant = variant;
+                refund.message.redeemer = redeemer;
                 self.insert(refund);
             }
         }
@@ -585,7 +575,10 @@ impl OrderFacts {
         let place = self.facts.iter().position(|known| known.identity() == fact.identity());
         match place.map(|place| &mut self.facts[place]) {
             None => self.facts.push(fact),
-            Some(known) if !fact.is_live() => *known = fact,
+            Some(known) if !fact.is_live() => {
+                fact.message.redeemer = known.message.redeemer;
+                *known = fact;
+            }
             Some(known) => {
                 if fact.at < known.at {
                     std::mem::swap(known, &mut fact);
@@ -610,8 +603,8 @@ impl OrderFacts {
     /// Returns the union with the facts that another profile has of the same order. Where imports differ, `self` wins.
     pub(crate) fn union(&self, other: &OrderFacts) -> OrderFacts {
         let mut union = other.clone();
-        let redemptions = other.facts.iter().filter(|fact| fact.is_live_redemption());
-        let profiles = redemptions.map(|fact| fact.message.variant.saturating_add(1)).max().unwrap_or(0);
+        let redemptions = other.facts.iter().filter(|fact| fact.is_of_code());
+        let profiles = redemptions.map(|fact| fact.message.redeemer.saturating_add(1)).max().unwrap_or(0);
         let mut originals = other.refunds_unknown_to(self);
         let own_refunds = self.refunds_unknown_to(other);
         for mut fact in self.facts.iter().cloned() {
@@ -624,8 +617,8 @@ impl OrderFacts {
             }
 
             // Two profiles that redeemed for one order got two discounts.
-            if fact.is_live_redemption() {
-                fact.message.variant = fact.message.variant.saturating_add(profiles);
+            if fact.is_of_code() {
+                fact.message.redeemer = fact.message.redeemer.saturating_add(profiles);
             }
             union.insert(fact);
         }
@@ -641,8 +634,9 @@ impl OrderFacts {
         self.withheld.iter().for_each(|candidate| union.add_withheld(candidate.clone()));
         let is_new = |own: &&Candidate| other.provisional.iter().all(|of| of.claim.subject() != own.claim.subject());
         union.provisional.extend(self.provisional.iter().filter(is_new).cloned());
-        let arrived = [self, other].into_iter().filter(|order| order.received_at.is_some());
-        union.is_exported = arrived.map(|order| order.is_exported).min().unwrap_or(false);
+        union.marked_at = self.marked_at.into_iter().chain(other.marked_at).min();
+        union.has_earned_elsewhere |=
+            self.has_earned_elsewhere || self.has_earned_before(other) || other.has_earned_before(self);
         union.received_at = self.common_arrival(other);
         union.until = self.until.max(other.until);
         union.promise = self.promise.clone().or(union.promise);

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec;
 use crate::collections::SortDyn;
-use crate::keys::{CapKey, MetricKey, Micros};
+use crate::keys::{CapKey, MetricKey, Micros, OfferKey};
 use crate::profile::command::past::Total;
 use crate::profile::ledger::readings::{Export, Readings};
 use crate::profile::packed::derived::Derived;
@@ -21,10 +21,10 @@ use crate::time::{HOUR_MS, Timestamp};
 const INDEXED_BYTES: usize = 56;
 
 /// The size of the encoding of a table without receipts, in bytes.
-const EMPTY_TABLE_BYTES: usize = 16;
+const EMPTY_TABLE_BYTES: usize = 17;
 
 /// The size of a [`Table`] in its `Arc`. Replicas must agree on weights, and the size of a lock depends on the platform.
-const TABLE_BYTES: usize = 192;
+const TABLE_BYTES: usize = 216;
 
 /// The content hash and the effects of one imported record, kept to recognize and to undo it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -69,6 +69,17 @@ pub(crate) enum Stored {
     Total(Total),
 }
 
+/// An imported impression that nobody has reported: an outcome without a proposition has implied it at the exporter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) struct Guess {
+    pub(crate) offer: OfferKey,
+    pub(crate) at: Timestamp,
+    /// The end of the outcome's window. Until then, another impression of the offer takes the place of this one.
+    pub(crate) until: Timestamp,
+    /// The digest of its receipt.
+    pub(crate) digest: u64,
+}
+
 /// The receipts of a profile, by the digests of their records. A clone is O(1).
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Receipts(Option<Arc<Table>>);
@@ -85,6 +96,7 @@ struct Table {
     readings: Readings,
     /// The digests under which merged ids keep the records that equal one of this profile, sorted. They outlast a removal.
     twins: Vec<u64>,
+    guesses: Vec<Guess>,
     /// True once a record was removed, which an earlier export may have.
     has_removed: bool,
     sizes: Derived<OnceLock<Sizes>>,
@@ -173,7 +185,8 @@ impl Table {
 
     /// O(readings + batches).
     fn measure(&self) -> Sizes {
-        let lists = size_of_val(&*self.index) + size_of_val(&*self.twins) + self.bytes.len();
+        let lists =
+            size_of_val(&*self.index) + size_of_val(&*self.twins) + size_of_val(&*self.guesses) + self.bytes.len();
         let mut sizes = Sizes {
             weight: TABLE_BYTES + lists + self.readings.weight(),
             saved_by_batches: 0,
@@ -291,6 +304,23 @@ impl Receipts {
         table.has_removed |= other.has_removed;
         table.twins.extend(&other.twins);
         table.twins.sort_unstable();
+        table.guesses.extend(&other.guesses);
+    }
+
+    /// Returns the imported impressions that are only guesses.
+    pub(crate) fn guesses(&self) -> &[Guess] {
+        self.0.as_ref().map_or(&[], |table| &table.guesses)
+    }
+
+    pub(crate) fn add_guess(&mut self, guess: Guess) {
+        self.table_mut().guesses.push(guess);
+    }
+
+    /// Forgets that the impression with this digest is a guess, because it is removed.
+    pub(crate) fn remove_guess(&mut self, digest: u64) {
+        if let Some(place) = self.guesses().iter().position(|guess| guess.digest == digest) {
+            self.table_mut().guesses.remove(place);
+        }
     }
 
     /// Removes the first receipt with this digest, and returns it. `at` is the time of its record. O(receipts).

@@ -274,6 +274,11 @@ impl Participation {
         if is_measured && is_in_window && !after.iter().any(|known| known.stands_for(&report)) {
             after.push(report);
         }
+        self.replace_conversions(after)
+    }
+
+    /// Stores the conversions, and returns the changes of the uplift counters.
+    fn replace_conversions(&mut self, after: Vec<Conversion>) -> Vec<Contribution> {
         if *after == *self.conversions {
             return Vec::new();
         }
@@ -528,6 +533,15 @@ impl Experiments {
             part.convert(report, is_measured, at)
         };
         self.0.iter_mut().flat_map(convert).collect()
+    }
+
+    /// Removes the conversions of the order with this hash, and returns what that changes for uplift.
+    pub(crate) fn withdraw_order(&mut self, order: Option<NonZeroU64>) -> Vec<Contribution> {
+        let withdraw = |part: &mut Participation| {
+            let others = part.conversions.iter().filter(|known| known.order != order);
+            part.replace_conversions(others.copied().collect())
+        };
+        self.0.iter_mut().flat_map(withdraw).collect()
     }
 
     /// Returns true if an experiment has opened a window for `offer`.

@@ -8,7 +8,7 @@ pub(super) type Time = usize;
 /// The distinct facts of one person, oldest first.
 pub(super) struct Person {
     entries: Vec<Entry>,
-    /// The offers with an imported impression.
+    /// The offers with an imported impression or click.
     seen_before: Vec<Offer>,
 }
 
@@ -54,7 +54,7 @@ impl Person {
         entries.sort_by_key(|entry| entry.source != Source::Imported);
         let imported = entries.iter().filter(|entry| entry.source == Source::Imported);
         let seen_before = imported.filter_map(|entry| match entry.fact {
-            Fact::Outcome { action: Action::Impression, offer, .. } => Some(offer),
+            Fact::Outcome { offer, .. } => Some(offer),
             _ => None,
         });
         Person { seen_before: seen_before.collect(), entries }

@@ -16,7 +16,7 @@ use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{ChannelKey, CustomerId, OfferKey, Revision, TenantId};
 use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::profile::command::measuring::{EventKind, NUMBER_MAX, micros};
-use proffer_engine::profile::command::past::{PastRecord, PastRecords, PastRequest};
+use proffer_engine::profile::command::past::{Awaited, PastRecord, PastRecords, PastRequest};
 use proffer_engine::profile::command::summary::{Exemptions, Summary};
 use proffer_engine::profile::ledger::facts::{OrderReport, RefundId, Source};
 use proffer_engine::profile::ledger::readings::{Export, ExportPosition};
@@ -352,10 +352,13 @@ impl<'a> Planner<'a> {
             faults.add_at("empty", "applies only to a line without a record that an export has written; remove it");
         }
 
+        let implied_until = line.implied_until.as_ref().and_then(|time| parse_time(&time.0));
         let of_exports = [
             ("mergedInto", line.merged_into.is_some() && !line.empty),
             ("movedTo", line.moved_to.is_some()),
             ("exemptCaps", !line.exempt_caps.is_empty() && position.is_none()),
+            ("impliedUntil", line.implied_until.is_some() && (position.is_none() || implied_until.is_none())),
+            ("waitsFor", line.waits_for.is_some() && position.is_none()),
             ("capPeriods", !line.cap_periods.is_empty() && position.is_none()),
             ("exemptMetrics", !line.exempt_metrics.is_empty() && position.is_none()),
         ];
@@ -364,6 +367,7 @@ impl<'a> Planner<'a> {
         }
 
         let reported_by = reporter_of(&line, order.as_ref(), faults);
+        let waits_for = awaited_by(&line, order.as_ref(), faults);
         let capped = if let Some(Summary::CapUses(offer, ..)) = summary { Some(offer) } else { offer };
         let exemptions = self.exemptions(&line, capped, faults);
 
@@ -400,7 +404,8 @@ impl<'a> Planner<'a> {
         // The hashes have keys, because a line can name an offer by id or by name. They lack the customer, whose id changes in a merge.
         let subject = (id, line.order_id.is_some(), &line.outcome, &line.event_type, offer);
         let amount = (line.value, line.currency, line.converted_value);
-        let of_export = (&line.exempt_caps, &line.exempt_metrics, &line.cap_periods, reported_by);
+        let of_export =
+            (&line.exempt_caps, &line.exempt_metrics, &line.cap_periods, reported_by, implied_until, waits_for);
         let details = (amount, &line.properties, line.withheld, &line.summary, of_export);
         let content = xxh3_64(&codec::encode(&(at, day, category, creative, channel, placement, details)));
         let mut digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some((content, line.occurrence)))));
@@ -432,7 +437,8 @@ impl<'a> Planner<'a> {
         let withheld = line.withheld;
         let has_more = value.is_some() || line.currency.is_some() || !properties.is_empty() || category.is_some();
         let is_exempt = !(line.exempt_caps.is_empty() && line.exempt_metrics.is_empty() && line.cap_periods.is_empty());
-        let is_plain = id.is_none() && day.is_none() && line.occurrence == 1 && !has_more && !is_exempt;
+        let is_plain =
+            id.is_none() && day.is_none() && line.occurrence == 1 && !has_more && !is_exempt && implied_until.is_none();
         let request = PastRequest {
             digest,
             is_plain,
@@ -456,6 +462,8 @@ impl<'a> Planner<'a> {
             properties,
             withheld,
             reported_by,
+            implied_until,
+            waits_for,
         };
         let mut record = PastRecord::plan(catalog, request, &self.now);
         if let Some(summary) = summary {
@@ -581,11 +589,25 @@ fn reporter_of(line: &PastLine, order: Option<&OrderReport>, faults: &mut Faults
         }
     };
 
-    if line.order_id.is_none() && line.outcome.as_ref().is_some_and(|outcome| &*outcome.0 == "conversion") {
+    if line.order_id.is_none() && line.is_conversion() {
         faults.add_at("orderId", "is required with reportedBy, because only that id shows that a report is a repeat");
     }
     // A table can have the field in its other rows too, such as those of impressions.
     order.filter(|order| order.refund.is_none()).map(|_| source)
+}
+
+/// Returns the fact that the line's conversion or refund of an `order` waits for.
+fn awaited_by(line: &PastLine, order: Option<&OrderReport>, faults: &mut Faults) -> Option<Awaited> {
+    let is_refund = order.is_some_and(|order| order.refund.is_some());
+    let is_conversion = order.is_some() && !is_refund && line.is_conversion() && line.offer_id.is_some();
+    match &*line.waits_for.as_ref()?.0 {
+        "order" if is_conversion || is_refund => Some(Awaited::Order),
+        "contact" if is_conversion => Some(Awaited::Contact),
+        _ => {
+            faults.add_at("waitsFor", "must be the text that the export has written, on a conversion or a refund");
+            None
+        }
+    }
 }
 
 /// Returns the amount of a line that has its own exchange rate.

@@ -1,0 +1,301 @@
+//! A shop moves to another cluster in the middle of its orders (docs/adr/0083).
+//!
+//! Law: whatever comes after the move, a customer's orders and impressions count in metrics and profile caps as they do without a move.
+//! An order is in the reports of the cluster that has heard of it first.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use proffer_fuzz::{Choices, soak};
+use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Shop;
+use super::orders::track;
+use super::refunds::with;
+use crate::ledger::all_items;
+
+const IDS: [&str; 2] = ["ann", "lead"];
+const OFFERS: [&str; 2] = ["bike", "kit"];
+/// The total of each order. Each has a digit of its own in the revenue.
+const TOTALS: [i64; 3] = [1, 10, 100];
+
+#[derive(Clone, Copy, Debug)]
+enum Call {
+    Outcome(&'static str),
+    NamedOrder,
+    OrderWithCoupon,
+    PlainOrder,
+    FullRefund,
+    Redemption,
+    CodeRefund,
+    Merge,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    call: Call,
+    customer: &'static str,
+    offer: &'static str,
+    total: i64,
+}
+
+impl Step {
+    fn draw(choices: &mut Choices<'_>) -> Step {
+        let calls = [
+            Call::Outcome("impression"),
+            Call::Outcome("click"),
+            Call::NamedOrder,
+            Call::OrderWithCoupon,
+            Call::OrderWithCoupon,
+            Call::PlainOrder,
+            Call::FullRefund,
+            Call::Redemption,
+            Call::Redemption,
+            Call::CodeRefund,
+        ];
+        let customer = choices.pick::<&str>(&IDS);
+        Step {
+            call: *choices.pick(&calls),
+            customer,
+            offer: choices.pick::<&str>(&OFFERS),
+            total: *choices.pick(&TOTALS),
+        }
+    }
+
+    fn is_purchase(self) -> bool {
+        matches!(self.call, Call::NamedOrder | Call::OrderWithCoupon | Call::PlainOrder)
+    }
+
+    async fn send(self, shop: &Shop) {
+        let Step { customer, offer, total, .. } = self;
+        let order = total.to_string();
+        let outcome = |name| json!({"customerId": customer, "offerId": offer, "outcome": name});
+        let purchase = json!({"order_id": order, "total": total});
+        let checkout = async |step: &str| {
+            let body = json!({"customerId": customer, "code": offer, "cartId": order, "orderId": order});
+            shop.node.call("POST", &format!("/api/v1/redemptions/{step}"), &body.to_string()).await.json()
+        };
+
+        match self.call {
+            Call::Outcome(name) => shop.report("respond", outcome(name)).await,
+            Call::NamedOrder => {
+                shop.report("respond", with(outcome("conversion"), json!({"orderId": order, "conversionValue": total})))
+                    .await
+            }
+            Call::OrderWithCoupon => track(shop, customer, with(purchase, json!({"coupon": offer}))).await,
+            Call::PlainOrder => track(shop, customer, purchase).await,
+            Call::FullRefund => {
+                shop.report(
+                    "events",
+                    json!({"customerId": customer, "type": "refund", "orderId": order, "refundId": "r"}),
+                )
+                .await
+            }
+            // A refund without a redemption is refused, and so is a redemption after its refund.
+            Call::Redemption => checkout("redeem").await,
+            Call::CodeRefund => checkout("refund").await,
+            Call::Merge => shop.post("profiles/ann/merge", json!({"from": "lead"})).await,
+        };
+    }
+}
+
+async fn open() -> Shop {
+    let shop = Shop::open().await;
+    let cap = |key, scope, returns| json!({"key": key, "scope": scope, "limit": 99, "countOn": "conversion", "returnOnRefund": returns});
+    let counting = |event| json!({"key": event, "scope": "profile", "limit": 99, "countOn": event});
+    let caps = [
+        cap("standing", "profile", true),
+        cap("all", "profile", false),
+        cap("global", "global", false),
+        counting("impression"),
+        counting("redemption"),
+    ];
+    let metrics = [
+        json!({"name": "views", "outcomes": ["impression"]}),
+        json!({"name": "redeemed", "outcomes": ["redemption"]}),
+        json!({"name": "converted", "aggregation": "sum", "outcomes": ["conversion"], "groupBy": ["offer"]}),
+        json!({"name": "spent", "aggregation": "sum", "outcomes": ["conversion"], "events": ["Order Completed"]}),
+    ];
+
+    let offers = OFFERS.map(|id| json!({"id": id, "name": id, "status": "active", "caps": caps}));
+    let pools = OFFERS.map(|id| json!({"name": id, "offerId": id, "kind": "shared", "code": id}));
+    let profiles = IDS.map(|id| json!({"customerId": id}));
+    shop.import(json!({"offers": offers, "code-pools": pools, "behavioral-metrics": metrics, "profiles": profiles}))
+        .await;
+    shop
+}
+
+async fn export(shop: &Shop) -> Vec<Value> {
+    let mut lines = Vec::new();
+    for profile in all_items(&shop.node, "profiles?history=true&").await {
+        let own = json!({"customerId": profile["customerId"]});
+        let lists =
+            ["history", "emptyHistories", "movedOrders"].into_iter().filter_map(|list| profile[list].as_array());
+        for line in lists.flatten() {
+            lines.push(with(with(own.clone(), line.clone()), json!({"exportedBy": "another cluster"})));
+        }
+    }
+    lines
+}
+
+/// Returns Ann's metrics, and the uses of her profile caps.
+async fn counts(shop: &Shop) -> (Value, BTreeSet<String>) {
+    let stored = shop.get("profiles/ann/export").await;
+    let used = stored["caps"].as_array().unwrap().iter().filter(|cap| cap["used"] != 0);
+    let caps = used.map(|cap| format!("{} {} {}", cap["offerId"], cap["key"], cap["used"]));
+    (shop.get("profiles/ann").await["metrics"].clone(), caps.collect())
+}
+
+/// Returns the totals of the orders whose revenue is in the reports.
+async fn earning_orders(shop: &Shop) -> BTreeSet<i64> {
+    let revenue = shop.get("reports").await["items"][0]["revenue"].as_i64().unwrap_or(0);
+    assert!(TOTALS.iter().all(|total| revenue / total % 10 <= 1), "an order counts twice in {revenue}");
+    TOTALS.into_iter().filter(|total| revenue / total % 10 == 1).collect()
+}
+
+/// Runs the steps without a move, and with an export before the step at `cut`. Its import comes `delay` steps later.
+async fn check(steps: &[Step], cut: usize, delay: usize) {
+    let shops = [open().await, open().await, open().await];
+    let [unmoved, old, new] = &shops;
+    let pass_second = || shops.iter().for_each(|shop| shop.node.clock.advance(Duration::from_secs(1)));
+
+    let mut history = Vec::new();
+    for (place, step) in steps.iter().enumerate() {
+        if place == cut {
+            history = export(old).await;
+        }
+        if place == cut + delay {
+            new.import(json!({"history": history})).await;
+            let repeated = new.import(json!({"history": history})).await;
+            assert_eq!(repeated["kinds"][0]["unchanged"], history.len());
+        }
+        pass_second();
+        step.send(unmoved).await;
+        step.send(if place < cut { old } else { new }).await;
+    }
+
+    let context = format!("{:#?}\nmove\n{:#?}", lines(&steps[..cut]), lines(&steps[cut..]));
+    // A repeated import changes no count.
+    new.import(json!({"history": history})).await;
+    let earlier = BTreeSet::from_iter(steps[..cut].iter().filter(|step| step.is_purchase()).map(|step| step.total));
+    let mut compared = [counts(new).await, counts(unmoved).await];
+
+    // An exported order implies no further impression, even if it names a further offer.
+    if steps[cut..].iter().any(|step| matches!(step.call, Call::NamedOrder) && earlier.contains(&step.total)) {
+        for (metrics, caps) in &mut compared {
+            metrics["views"].take();
+            caps.retain(|cap| !cap.contains("impression"));
+        }
+    }
+    assert_eq!(compared[0], compared[1], "{context}");
+
+    let later = &earning_orders(unmoved).await - &earlier;
+    assert_eq!(earning_orders(new).await, later, "{context}");
+
+    // Only the new orders have conversions there, and each has a unit.
+    let conversions = new.get("reports").await["items"][0]["conversions"].as_u64().unwrap_or(0);
+    let mut units = 0;
+    for offer in OFFERS {
+        units += new.get(&format!("offers/{offer}/budget?consistency=linearizable")).await["spent"].as_u64().unwrap();
+    }
+    let new_orders = TOTALS.len() - earlier.len();
+    assert!(
+        units == conversions && conversions as usize <= new_orders * OFFERS.len(),
+        "{units}, {conversions}: {context}"
+    );
+
+    for shop in &shops {
+        shop.node.stop().await;
+    }
+}
+
+fn lines(steps: &[Step]) -> Vec<String> {
+    steps.iter().map(|Step { call, customer, offer, total }| format!("{customer} {call:?} {offer} {total}")).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn orders_count_the_same_wherever_a_move_interrupts_them() {
+    for seed in 0..soak(12) {
+        let bytes = Vec::from_iter((0..16).flat_map(|part| xxh3_64(format!("{seed} {part}").as_bytes()).to_le_bytes()));
+        let mut choices = Choices::new(&bytes);
+        let mut steps = Vec::from_iter((0..8).map(|_| Step::draw(&mut choices)));
+
+        let merge = Step { call: Call::Merge, ..steps[0] };
+        steps.insert(steps.len() - choices.below(4), merge);
+        check(&steps, 2 + choices.below(5), 0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_claims_implied_impressions_and_repeats_under_another_id_outlast_a_move() {
+    let step = |customer, call| Step { call, customer, offer: "bike", total: 10 };
+    let merge = step("ann", Call::Merge);
+
+    check(&[step("lead", Call::Outcome("impression")), step("ann", Call::OrderWithCoupon), merge], 2, 0).await;
+    let [click, view] = ["click", "impression"].map(|name| step("lead", Call::Outcome(name)));
+    check(&[click, view, merge], 1, 0).await;
+    check(&[click, step("ann", Call::NamedOrder), merge], 2, 0).await;
+    check(&[step("lead", Call::Redemption), step("ann", Call::Redemption), merge], 1, 0).await;
+    check(&[click, step("ann", Call::OrderWithCoupon), view, merge], 3, 0).await;
+    check(&[step("ann", Call::Redemption), step("ann", Call::PlainOrder), merge], 1, 0).await;
+    check(&[step("ann", Call::PlainOrder), step("ann", Call::Redemption), merge], 1, 0).await;
+    check(&[step("ann", Call::NamedOrder), step("lead", Call::NamedOrder), merge], 1, 0).await;
+    check(&[step("lead", Call::NamedOrder), step("ann", Call::NamedOrder), merge], 1, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_redemption_or_refund_counts_in_reports_if_its_order_comes_before_the_import() {
+    let step = |call| Step { call, customer: "ann", offer: "bike", total: 10 };
+    check(&[step(Call::Redemption), step(Call::PlainOrder), step(Call::Merge)], 1, 1).await;
+    check(&[step(Call::FullRefund), step(Call::NamedOrder), step(Call::Merge)], 1, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_impression_that_an_order_has_implied_is_no_contact_after_a_move_however_old_it_is() {
+    for days in [1, 100] {
+        let [old, new] = [open().await, open().await];
+        for (call, total) in [(Call::NamedOrder, 1), (Call::OrderWithCoupon, 10)] {
+            Step { call, customer: "ann", offer: "bike", total }.send(&old).await;
+            old.node.clock.advance(Duration::from_secs(1));
+        }
+        for shop in [&old, &new] {
+            shop.node.clock.advance(Duration::from_secs(days * 86_400));
+        }
+
+        // A write drops the outcomes that have aged.
+        old.put("profiles/ann", json!({"segments": ["a"]})).await;
+        new.import(json!({"history": export(&old).await})).await;
+        assert_eq!(counts(&new).await, counts(&old).await, "after {days} days");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_refund_of_a_code_undoes_the_same_redemptions_wherever_a_move_interrupts_them() {
+    let step = |customer, call| Step { call, customer, offer: "bike", total: 10 };
+    let [of_ann, of_lead] = IDS.map(|id| step(id, Call::Redemption));
+    let [refund, lead_refund] = IDS.map(|id| step(id, Call::CodeRefund));
+    let merge = step("ann", Call::Merge);
+
+    for steps in
+        [[of_ann, of_lead, lead_refund, merge], [of_ann, refund, of_lead, merge], [of_ann, of_lead, merge, refund]]
+    {
+        for cut in 1..steps.len() {
+            check(&steps, cut, 0).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redemption_that_was_written_to_both_clusters_under_an_alias_counts_once() {
+    let [old, new] = [open().await, open().await];
+    let step = |call| Step { call, customer: "lead", offer: "bike", total: 10 };
+    step(Call::Merge).send(&old).await;
+    for shop in [&old, &new] {
+        step(Call::Redemption).send(shop).await;
+        shop.node.clock.advance(Duration::from_secs(1));
+    }
+
+    new.import(json!({"history": export(&old).await})).await;
+    assert_eq!(counts(&new).await, counts(&old).await);
+}
