@@ -299,3 +299,64 @@ async fn a_redemption_that_was_written_to_both_clusters_under_an_alias_counts_on
     new.import(json!({"history": export(&old).await})).await;
     assert_eq!(counts(&new).await, counts(&old).await);
 }
+
+/// Returns a history line with a redemption for order 10.
+fn redemption_line(customer: &str) -> Value {
+    json!({"customerId": customer, "timestamp": "2026-05-30", "outcome": "redemption", "offerId": "bike", "orderId": "10"})
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_refund_undoes_its_redemption_under_whichever_of_two_merged_ids_they_came() {
+    let refund_line = |id| with(redemption_line(id), json!({"timestamp": "2026-05-31", "refundId": "r", "value": -1}));
+    let single = open().await;
+    single.import(json!({"history": [redemption_line("ann"), refund_line("ann")]})).await;
+    assert_eq!(counts(&single).await.0["redeemed"], 0);
+
+    for (redeemers, refunded) in [(&IDS[..1], "lead"), (&IDS[1..], "ann"), (&IDS[..], "lead"), (&IDS[..], "ann")] {
+        let shop = open().await;
+        let lines = redeemers.iter().map(|id| redemption_line(id)).chain([refund_line(refunded)]);
+        shop.import(json!({"history": Vec::from_iter(lines)})).await;
+
+        shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+        assert_eq!(counts(&shop).await, counts(&single).await, "redeemed by {redeemers:?}, refunded by {refunded}");
+    }
+}
+
+/// Returns a shop in which Ann has an imported redemption for order 10, and a later live one from a merge.
+async fn with_two_redemptions() -> Shop {
+    let shop = open().await;
+    shop.import(json!({"history": [redemption_line("ann")]})).await;
+    for call in [Call::Redemption, Call::Merge] {
+        shop.node.clock.advance(Duration::from_secs(1));
+        Step { call, customer: "lead", offer: "bike", total: 10 }.send(&shop).await;
+    }
+    assert_eq!(counts(&shop).await.0["redeemed"], 2);
+    shop
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_has_a_refunded_import_of_a_redemption_beside_a_merged_live_one() {
+    let [old, new] = [with_two_redemptions().await, open().await];
+    Step { call: Call::CodeRefund, customer: "ann", offer: "bike", total: 10 }.send(&old).await;
+    let history = export(&old).await;
+    let redemptions = history.iter().filter(|line| line["outcome"] == "redemption" && line["refundId"].is_null());
+    assert_eq!(redemptions.count(), 2, "{history:#?}");
+
+    new.node.clock.advance(Duration::from_secs(2));
+    new.import(json!({"history": history})).await;
+    assert_eq!(counts(&new).await, counts(&old).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_redemption_beside_a_merged_one_can_be_removed_but_not_changed() {
+    let shop = with_two_redemptions().await;
+    let before = counts(&shop).await;
+
+    let changed = with(redemption_line("ann"), json!({"timestamp": "2026-05-29"}));
+    let answer = shop.node.call("POST", "/api/v1/import", &json!({"history": [changed]}).to_string()).await.json();
+    assert_eq!(counts(&shop).await, before, "{answer}");
+    assert!(answer.to_string().contains("merged profiles have redeemed"), "{answer}");
+
+    shop.import(json!({"history": [with(redemption_line("ann"), json!({"deleted": true}))]})).await;
+    assert_eq!(counts(&shop).await.0["redeemed"], 1);
+}

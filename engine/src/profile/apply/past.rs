@@ -10,6 +10,7 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords, Total};
+use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::event_log::EventFact;
 use crate::profile::ledger::facts::{Basis, Claim, Fact, Source, Unit, UnitState};
 use crate::profile::ledger::readings::{Export, Progress};
@@ -109,6 +110,10 @@ impl<L: StateReader> Draft<'_, L> {
 
         let mut has_removed = false;
         if profile.receipts_mut().get(record.digest, record.at).is_some_and(|known| known.content != record.content) {
+            let order = record.order.as_ref().and_then(|order| profile.order(order.hash));
+            if order.is_some_and(|order| order.has_several_redeemers()) {
+                return Err(OrderError::SeveralRedeemers.into());
+            }
             has_removed = self.remove_record(profile, record, stale)?;
         }
         Ok(self.count_record(id, profile, record)? || has_removed)
@@ -123,9 +128,9 @@ impl<L: StateReader> Draft<'_, L> {
 
         let mut is_new = false;
         if let Some(order) = record.order.as_deref() {
-            // A receipt outlasts its order, so that an old file counts nothing again.
             // A code's refund must not undo the redemptions that a merge has brought since.
             let is_code_refund = order.is_refund() && record.claim.is_some_and(|claim| claim.outcome == REDEMPTION);
+            // A receipt outlasts its order, so that an old file counts nothing again.
             if known.is_some() && (is_code_refund || profile.order(order.hash).is_none()) {
                 return Ok(false);
             }

@@ -63,6 +63,9 @@ pub enum OrderError {
          send it with the id of the customer that this id was merged into"
     )]
     TooManyMoved,
+    /// A changed history line would lose which of several merged profiles has redeemed.
+    #[error("names an order for which several merged profiles have redeemed; its line can be removed, but not changed")]
+    SeveralRedeemers,
 }
 
 /// The counts of one order.
@@ -161,6 +164,7 @@ impl OrderFacts {
             let mut better = self.facts.iter().filter(|other| other.source > fact.source);
             better.any(|other| match fact.refund_id() {
                 Some(id) => other.refund_id() == Some(id),
+                None if fact.is_of_code() => false,
                 None => {
                     let has_amount = other.message.amount.is_some() || fact.message.amount.is_none();
                     other.refund_id().is_none() && other.way() == fact.way() && has_amount
@@ -356,7 +360,8 @@ impl<'a> Balance<'a> {
             return Err(OrderError::ReportedByServer);
         }
 
-        let Some(refund) = refund.message.amount else { return Ok(self.left) };
+        // A redemption cannot be refunded in part.
+        let Some(refund) = refund.message.amount.filter(|_| !refund.is_of_code()) else { return Ok(self.left) };
         let order = self.amount.ok_or(OrderError::OrderWithoutValue)?;
         match (order.currency, refund.currency) {
             (Some(own), Some(other)) if own != other => Err(OrderError::OtherCurrency(own)),

@@ -511,6 +511,12 @@ impl OrderFacts {
         self.facts.iter().filter(|fact| fact.message.refund.is_some() && is_own(fact)).collect()
     }
 
+    /// Returns true if profiles that are now merged have each redeemed the code for the order.
+    pub(crate) fn has_several_redeemers(&self) -> bool {
+        let mut redeemers = self.reports().map(|report| report.message.redeemer);
+        redeemers.next().is_some_and(|first| redeemers.any(|other| other != first))
+    }
+
     /// Returns true if each redemption of the code was refunded.
     pub(crate) fn is_undone(&self) -> bool {
         self.reports().all(|redemption| !self.refunds_of(redemption).is_empty())
@@ -600,11 +606,28 @@ impl OrderFacts {
         counted.filter(|fact| other.facts.iter().all(|known| known.identity() != fact.identity())).collect()
     }
 
+    /// Returns the number that one of this order's redeemers has in the union with `other`.
+    fn merged_redeemer(&self, redeemer: u32, other: &OrderFacts) -> u32 {
+        let own = Vec::from_iter(self.reports().filter(|report| report.message.redeemer == redeemer));
+
+        // A file can have one redemption under both ids, or its refund under the other id.
+        let is_own = |known: &Fact| own.is_empty() || own.iter().any(|report| report.identity() == known.identity());
+        if let Some(same) = other.reports().find(|known| !known.is_live() && is_own(known)) {
+            return same.message.redeemer;
+        }
+        if other.reports().next().is_none() && !own.iter().any(|report| report.is_live()) {
+            return redeemer;
+        }
+
+        // Two profiles that redeemed for one order got two discounts.
+        let known = other.facts.iter().filter(|fact| fact.is_of_code());
+        let profiles = known.map(|fact| fact.message.redeemer.saturating_add(1)).max().unwrap_or(0);
+        redeemer.saturating_add(profiles)
+    }
+
     /// Returns the union with the facts that another profile has of the same order. Where imports differ, `self` wins.
     pub(crate) fn union(&self, other: &OrderFacts) -> OrderFacts {
         let mut union = other.clone();
-        let redemptions = other.facts.iter().filter(|fact| fact.is_of_code());
-        let profiles = redemptions.map(|fact| fact.message.redeemer.saturating_add(1)).max().unwrap_or(0);
         let mut originals = other.refunds_unknown_to(self);
         let own_refunds = self.refunds_unknown_to(other);
         for mut fact in self.facts.iter().cloned() {
@@ -616,9 +639,8 @@ impl OrderFacts {
                 fact.message.is_copy = true;
             }
 
-            // Two profiles that redeemed for one order got two discounts.
             if fact.is_of_code() {
-                fact.message.redeemer = fact.message.redeemer.saturating_add(profiles);
+                fact.message.redeemer = self.merged_redeemer(fact.message.redeemer, other);
             }
             union.insert(fact);
         }
