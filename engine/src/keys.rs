@@ -112,6 +112,11 @@ impl fmt::Display for TenantId {
 pub struct CustomerId(pub std::sync::Arc<str>);
 
 impl CustomerId {
+    /// Returns a short hash that tells this id from the other ids of one person.
+    pub fn fingerprint(&self) -> u32 {
+        xxhash_rust::xxh3::xxh3_64(self.0.as_bytes()) as u32
+    }
+
     /// Creates a customer id. The caller must have validated the length.
     pub fn new(id: impl AsRef<str>) -> Self {
         CustomerId(std::sync::Arc::from(id.as_ref()))

@@ -305,12 +305,15 @@ fn redemption_line(customer: &str) -> Value {
     json!({"customerId": customer, "timestamp": "2026-05-30", "outcome": "redemption", "offerId": "bike", "orderId": "10"})
 }
 
+fn refund_line(customer: &str) -> Value {
+    with(redemption_line(customer), json!({"timestamp": "2026-05-31", "refundId": "r", "value": -1}))
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_imported_refund_undoes_its_redemption_under_whichever_of_two_merged_ids_they_came() {
-    let refund_line = |id| with(redemption_line(id), json!({"timestamp": "2026-05-31", "refundId": "r", "value": -1}));
     let single = open().await;
     single.import(json!({"history": [redemption_line("ann"), refund_line("ann")]})).await;
-    assert_eq!(counts(&single).await.0["redeemed"], 0);
+    assert_eq!(redeemed(&single).await, 0);
 
     for (redeemers, refunded) in [(&IDS[..1], "lead"), (&IDS[1..], "ann"), (&IDS[..], "lead"), (&IDS[..], "ann")] {
         let shop = open().await;
@@ -330,7 +333,7 @@ async fn with_two_redemptions() -> Shop {
         shop.node.clock.advance(Duration::from_secs(1));
         Step { call, customer: "lead", offer: "bike", total: 10 }.send(&shop).await;
     }
-    assert_eq!(counts(&shop).await.0["redeemed"], 2);
+    assert_eq!(redeemed(&shop).await, 2);
     shop
 }
 
@@ -347,16 +350,100 @@ async fn an_export_has_a_refunded_import_of_a_redemption_beside_a_merged_live_on
     assert_eq!(counts(&new).await, counts(&old).await);
 }
 
+async fn redeemed(shop: &Shop) -> Value {
+    counts(shop).await.0["redeemed"].take()
+}
+
 #[tokio::test(start_paused = true)]
-async fn an_imported_redemption_beside_a_merged_one_can_be_removed_but_not_changed() {
+async fn an_imported_redemption_beside_a_merged_live_one_can_be_corrected_refunded_and_removed() {
     let shop = with_two_redemptions().await;
-    let before = counts(&shop).await;
+    let [redemption, refund] = [redemption_line("ann"), refund_line("ann")];
+    let changed = |line: &Value, change| with(line.clone(), change);
+    let changes = [
+        (changed(&redemption, json!({"timestamp": "2026-05-29"})), 2),
+        (refund.clone(), 1),
+        (changed(&redemption, json!({"timestamp": "2026-05-28"})), 1),
+        (changed(&refund, json!({"timestamp": "2026-05-30"})), 1),
+        (changed(&refund, json!({"deleted": true})), 2),
+        (changed(&redemption, json!({"deleted": true})), 1),
+    ];
 
-    let changed = with(redemption_line("ann"), json!({"timestamp": "2026-05-29"}));
-    let answer = shop.node.call("POST", "/api/v1/import", &json!({"history": [changed]}).to_string()).await.json();
-    assert_eq!(counts(&shop).await, before, "{answer}");
-    assert!(answer.to_string().contains("merged profiles have redeemed"), "{answer}");
+    for (line, expected) in changes {
+        shop.import(json!({"history": [line]})).await;
+        assert_eq!(redeemed(&shop).await, expected, "after {line}");
+    }
+}
 
-    shop.import(json!({"history": [with(redemption_line("ann"), json!({"deleted": true}))]})).await;
-    assert_eq!(counts(&shop).await.0["redeemed"], 1);
+#[tokio::test(start_paused = true)]
+async fn an_imported_refund_finds_its_redemption_in_any_order_of_merges() {
+    for merged in [["lead", "cat"], ["cat", "lead"]] {
+        let shop = open().await;
+        shop.import(json!({"history": [redemption_line("ann"), refund_line("lead")]})).await;
+        shop.node.clock.advance(Duration::from_secs(1));
+        Step { call: Call::Redemption, customer: "cat", offer: "bike", total: 10 }.send(&shop).await;
+
+        for from in merged {
+            shop.post("profiles/ann/merge", json!({"from": from})).await;
+        }
+        assert_eq!(redeemed(&shop).await, 1, "merged {merged:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_refunds_of_two_redeemers_outlast_their_merge_and_a_repeated_import() {
+    let [old, new] = [open().await, open().await];
+    for customer in IDS {
+        for call in [Call::Redemption, Call::CodeRefund] {
+            Step { call, customer, offer: "bike", total: 10 }.send(&old).await;
+            [&old, &new].iter().for_each(|shop| shop.node.clock.advance(Duration::from_secs(1)));
+        }
+    }
+
+    let history = export(&old).await;
+    new.import(json!({"history": history})).await;
+    new.post("profiles/ann/merge", json!({"from": "lead"})).await;
+    let repeated = new.import(json!({"history": history})).await;
+    assert_eq!(repeated["kinds"][0]["unchanged"], history.len());
+    assert_eq!(redeemed(&new).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_final_export_changes_no_redemption_that_both_clusters_have_counted_since_a_trial() {
+    let step = |customer, call| Step { call, customer, offer: "bike", total: 10 };
+    let [of_ann, of_lead] = IDS.map(|id| step(id, Call::Redemption));
+    let [refund, lead_refund] = IDS.map(|id| step(id, Call::CodeRefund));
+    let merge = step("ann", Call::Merge);
+
+    let trials: [(&[Step], &[Step]); 5] = [
+        (&[of_ann], &[of_lead, merge]),
+        (&[of_ann, refund], &[of_lead, merge]),
+        (&[of_ann, of_lead], &[lead_refund, merge]),
+        (&[of_lead, of_ann], &[merge, refund]),
+        (&[of_lead], &[lead_refund, merge]),
+    ];
+    for (before, during) in trials {
+        let [old, new] = [open().await, open().await];
+        for (steps, shops) in [(before, &[&old][..]), (during, &[&old, &new])] {
+            for step in steps {
+                [&old, &new].iter().for_each(|shop| shop.node.clock.advance(Duration::from_secs(1)));
+                for shop in shops {
+                    step.send(shop).await;
+                }
+            }
+            new.import(json!({"history": export(&old).await})).await;
+        }
+        assert_eq!(counts(&new).await, counts(&old).await, "{:?}, then {:?}", lines(before), lines(during));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_live_refund_stays_with_an_imported_redemption_that_is_corrected_under_a_merged_id() {
+    let shop = open().await;
+    shop.import(json!({"history": [redemption_line("lead")]})).await;
+    for call in [Call::CodeRefund, Call::Merge] {
+        Step { call, customer: "lead", offer: "bike", total: 10 }.send(&shop).await;
+    }
+
+    shop.import(json!({"history": [with(redemption_line("ann"), json!({"timestamp": "2026-05-29"}))]})).await;
+    assert_eq!(redeemed(&shop).await, 0);
 }

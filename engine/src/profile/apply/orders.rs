@@ -235,7 +235,11 @@ impl<L: StateReader> Draft<'_, L> {
             false => self.claim_order(id, profile, (respond, order), &mut claim, &mut answer)?,
         };
 
-        let fact = order.fact(self.trust.into(), self.now(), Some(claim), &respond.metrics.feeds);
+        let mut fact = order.fact(self.trust.into(), self.now(), Some(claim), &respond.metrics.feeds);
+        if fact.is_of_code() {
+            fact.message.redeemer = id.customer.fingerprint();
+        }
+
         let Recorded { answer: of_refund, mut records, .. } = self.record_fact(id, profile, order, &fact, cost)?;
         profile.interactions.get_or_insert_default().metrics.forget(&respond.metrics.deleted);
 
@@ -386,9 +390,9 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(OrderError::Moved.into());
         }
 
-        // A profile redeems once for an order. Only a merge can bring it a second redemption.
-        let is_redeemed = |known: OrderFacts| known.is_redemption() && known.live_claims().next().is_some();
-        if history.orders.get(order.hash).is_some_and(is_redeemed) {
+        // An export lists the redemptions of all merged ids under one of them.
+        let redeemer = (record.export.is_none() || order.is_refund()).then_some(record.scope);
+        if history.orders.get(order.hash).is_some_and(|known| known.has_live_redemption_of(redeemer)) {
             return Ok(Recorded::default());
         }
         if let Some(until) = record.waits_until {

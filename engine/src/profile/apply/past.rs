@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::catalog::outcomes::{IMPRESSION, REDEMPTION};
+use crate::catalog::outcomes::IMPRESSION;
 use crate::collections::SortDyn;
 use crate::keys::{CapKey, OfferKey, OutcomeKey};
 use crate::profile::apply::booking::Change;
@@ -10,7 +10,6 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords, Total};
-use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::event_log::EventFact;
 use crate::profile::ledger::facts::{Basis, Claim, Fact, Source, Unit, UnitState};
 use crate::profile::ledger::readings::{Export, Progress};
@@ -110,10 +109,6 @@ impl<L: StateReader> Draft<'_, L> {
 
         let mut has_removed = false;
         if profile.receipts_mut().get(record.digest, record.at).is_some_and(|known| known.content != record.content) {
-            let order = record.order.as_ref().and_then(|order| profile.order(order.hash));
-            if order.is_some_and(|order| order.has_several_redeemers()) {
-                return Err(OrderError::SeveralRedeemers.into());
-            }
             has_removed = self.remove_record(profile, record, stale)?;
         }
         Ok(self.count_record(id, profile, record)? || has_removed)
@@ -128,10 +123,8 @@ impl<L: StateReader> Draft<'_, L> {
 
         let mut is_new = false;
         if let Some(order) = record.order.as_deref() {
-            // A code's refund must not undo the redemptions that a merge has brought since.
-            let is_code_refund = order.is_refund() && record.claim.is_some_and(|claim| claim.outcome == REDEMPTION);
             // A receipt outlasts its order, so that an old file counts nothing again.
-            if known.is_some() && (is_code_refund || profile.order(order.hash).is_none()) {
+            if known.is_some() && profile.order(order.hash).is_none() {
                 return Ok(false);
             }
 
@@ -339,7 +332,8 @@ impl<L: StateReader> Draft<'_, L> {
     ) -> bool {
         let Some(before) = history.orders.get(hash) else { return history.is_erased_order(hash) };
         // An exported refund that waited is live, and stays once reports can have counted it.
-        let is_removable = |fact: &Fact| !fact.is_live() || fact.refund_id().is_some() && before.received_at.is_none();
+        let waits = |fact: &Fact| fact.refund_id().is_some() && !fact.is_of_code() && before.received_at.is_none();
+        let is_removable = |fact: &Fact| !fact.is_live() || waits(fact);
         let is_meant = |fact: &Fact| is_removable(fact) && fact.message.variant == digest;
         let mut after = before.clone();
         after.facts.retain(|fact| !is_meant(fact));

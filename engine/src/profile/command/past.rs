@@ -3,7 +3,7 @@
 use bincode::{Decode, Encode};
 
 use crate::calendar::{Calendar, IsoDate};
-use crate::catalog::outcomes::IMPRESSION;
+use crate::catalog::outcomes::{IMPRESSION, REDEMPTION};
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, TenantId,
@@ -37,7 +37,7 @@ pub struct PastRequest<'a> {
     pub is_plain: bool,
     /// A hash of the fields that a correction can change; `None` if the record has no identity besides them.
     pub content: Option<u32>,
-    /// A hash of the customer id that the line names.
+    /// The fingerprint of the customer id that the line names.
     pub scope: u32,
     /// The export that wrote the line.
     pub export: Option<Export>,
@@ -253,6 +253,12 @@ impl PastRecord {
         let happening = MetricEvent { what: kind, value, offer, category, channel, placement, properties };
         feeds_of(catalog, &happening, Trigger::Itself, &mut feeds);
         if let Some(order) = &mut order {
+            if claim.is_some_and(|claim| claim.outcome == REDEMPTION) {
+                order.message.redeemer = scope;
+                // Each id that has redeemed has a refund of its own, with the same `refundId`.
+                digest ^= if order.is_refund() { u64::from(scope) } else { 0 };
+            }
+
             order.message.keep_details(catalog, &happening);
             order.message.variant = digest;
             order.message.reported_by = reported_by;

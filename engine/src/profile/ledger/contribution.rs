@@ -63,9 +63,6 @@ pub enum OrderError {
          send it with the id of the customer that this id was merged into"
     )]
     TooManyMoved,
-    /// A changed history line would lose which of several merged profiles has redeemed.
-    #[error("names an order for which several merged profiles have redeemed; its line can be removed, but not changed")]
-    SeveralRedeemers,
 }
 
 /// The counts of one order.

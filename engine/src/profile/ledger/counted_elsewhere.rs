@@ -86,6 +86,14 @@ impl OrderFacts {
         self.is_redemption() && !self.facts.iter().any(Fact::is_live) && live.reports().any(is_earlier)
     }
 
+    /// Returns true if a history line would be the copy of a live redemption, or of its refund. `redeemer` is the id of
+    /// the line, or `None` if the line may be that of any merged id.
+    pub(crate) fn has_live_redemption_of(&self, redeemer: Option<u32>) -> bool {
+        let is_theirs = |report: &Fact| redeemer.is_none_or(|redeemer| redeemer == report.message.redeemer);
+        let mut live = self.reports().filter(|report| report.is_live() && report.is_of_code());
+        live.any(|report| is_theirs(report) || !self.was_imported_before(Some(report.at)))
+    }
+
     /// Returns a claim of any source on the same offer and outcome. One that counts comes before a withheld one.
     pub(crate) fn claim_like(&self, claim: &Claim) -> Option<Claim> {
         let known = self.reports().filter_map(|report| report.claim);

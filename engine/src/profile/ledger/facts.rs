@@ -121,7 +121,7 @@ pub struct Message {
     pub refund: Option<RefundId>,
     /// Tells apart the reports of one type and offer: a hash of an event's details, or of a history line's identity.
     pub variant: u64,
-    /// For a redemption and its refund: the number of their profile among the merged ones.
+    /// For a redemption and its refund: the fingerprint of the id that has redeemed. It tells merged profiles apart.
     pub redeemer: u32,
     /// True for a refund that a merged profile has reported too. It counts nothing, but its key stays known.
     pub is_copy: bool,
@@ -507,14 +507,16 @@ impl OrderFacts {
 
     /// Returns the refunds that undo a redemption. Those of another profile, from before a merge, do not.
     pub(super) fn refunds_of(&self, redemption: &Fact) -> Vec<&Fact> {
-        let is_own = |refund: &Fact| refund.message.redeemer == redemption.message.redeemer;
-        self.facts.iter().filter(|fact| fact.message.refund.is_some() && is_own(fact)).collect()
-    }
-
-    /// Returns true if profiles that are now merged have each redeemed the code for the order.
-    pub(crate) fn has_several_redeemers(&self) -> bool {
-        let mut redeemers = self.reports().map(|report| report.message.redeemer);
-        redeemers.next().is_some_and(|first| redeemers.any(|other| other != first))
+        let has_redeemed = |redeemer| self.reports().any(|known| known.message.redeemer == redeemer);
+        let undoes = |refund: &&Fact| match (redemption.is_live(), refund.is_live()) {
+            _ if refund.message.redeemer == redemption.message.redeemer => true,
+            (true, _) => false,
+            // The line of the redemption can come again under another id of the customer.
+            (false, true) => refund.message.variant == redemption.message.variant,
+            // So can the line of the refund.
+            (false, false) => !has_redeemed(refund.message.redeemer),
+        };
+        self.facts.iter().filter(|fact| fact.message.refund.is_some()).filter(undoes).collect()
     }
 
     /// Returns true if each redemption of the code was refunded.
@@ -562,18 +564,18 @@ impl OrderFacts {
         self.live_claims().filter(|known| known.subject() == claim.subject()).min_by_key(Claim::is_withheld)
     }
 
-    /// Adds a reported fact. A code's refund undoes each redemption that is known by now.
+    /// Adds a reported fact. A live refund of a code undoes each redemption that is known by now.
     pub(crate) fn add(&mut self, fact: Fact) {
-        if fact.is_of_code() && fact.message.refund.is_some() {
-            let redeemers = Vec::from_iter(self.reports().map(|report| report.message.redeemer));
-            for redeemer in redeemers {
-                let mut refund = fact.clone();
-                refund.message.redeemer = redeemer;
-                self.insert(refund);
-            }
+        if !fact.is_live() || !fact.is_of_code() || fact.message.refund.is_none() {
+            return self.insert(fact);
         }
 
-        self.insert(fact);
+        let redemptions = Vec::from_iter(self.reports().map(|known| (known.message.redeemer, known.message.variant)));
+        for redemption in redemptions {
+            let mut refund = fact.clone();
+            (refund.message.redeemer, refund.message.variant) = redemption;
+            self.insert(refund);
+        }
     }
 
     /// Stores a fact. An imported fact replaces its earlier version. A live fact keeps its earliest time.
@@ -581,10 +583,7 @@ impl OrderFacts {
         let place = self.facts.iter().position(|known| known.identity() == fact.identity());
         match place.map(|place| &mut self.facts[place]) {
             None => self.facts.push(fact),
-            Some(known) if !fact.is_live() => {
-                fact.message.redeemer = known.message.redeemer;
-                *known = fact;
-            }
+            Some(known) if !fact.is_live() => *known = fact,
             Some(known) => {
                 if fact.at < known.at {
                     std::mem::swap(known, &mut fact);
@@ -606,25 +605,6 @@ impl OrderFacts {
         counted.filter(|fact| other.facts.iter().all(|known| known.identity() != fact.identity())).collect()
     }
 
-    /// Returns the number that one of this order's redeemers has in the union with `other`.
-    fn merged_redeemer(&self, redeemer: u32, other: &OrderFacts) -> u32 {
-        let own = Vec::from_iter(self.reports().filter(|report| report.message.redeemer == redeemer));
-
-        // A file can have one redemption under both ids, or its refund under the other id.
-        let is_own = |known: &Fact| own.is_empty() || own.iter().any(|report| report.identity() == known.identity());
-        if let Some(same) = other.reports().find(|known| !known.is_live() && is_own(known)) {
-            return same.message.redeemer;
-        }
-        if other.reports().next().is_none() && !own.iter().any(|report| report.is_live()) {
-            return redeemer;
-        }
-
-        // Two profiles that redeemed for one order got two discounts.
-        let known = other.facts.iter().filter(|fact| fact.is_of_code());
-        let profiles = known.map(|fact| fact.message.redeemer.saturating_add(1)).max().unwrap_or(0);
-        redeemer.saturating_add(profiles)
-    }
-
     /// Returns the union with the facts that another profile has of the same order. Where imports differ, `self` wins.
     pub(crate) fn union(&self, other: &OrderFacts) -> OrderFacts {
         let mut union = other.clone();
@@ -639,9 +619,6 @@ impl OrderFacts {
                 fact.message.is_copy = true;
             }
 
-            if fact.is_of_code() {
-                fact.message.redeemer = self.merged_redeemer(fact.message.redeemer, other);
-            }
             union.insert(fact);
         }
 

@@ -439,11 +439,12 @@ impl<'a> Planner<'a> {
         let is_exempt = !(line.exempt_caps.is_empty() && line.exempt_metrics.is_empty() && line.cap_periods.is_empty());
         let is_plain =
             id.is_none() && day.is_none() && line.occurrence == 1 && !has_more && !is_exempt && implied_until.is_none();
+        let customer = CustomerId(line.customer_id.0.clone());
         let request = PastRequest {
             digest,
             is_plain,
             content: has_identity.then_some(content as u32),
-            scope: xxh3_64(line.customer_id.0.as_bytes()) as u32,
+            scope: customer.fingerprint(),
             export,
             position,
             is_deleted: line.deleted,
@@ -471,7 +472,6 @@ impl<'a> Planner<'a> {
         }
         record.exempt(&exemptions, self.now.now);
 
-        let customer = CustomerId(line.customer_id.0);
         let alias =
             |into: Customer| Alias { line: number, id: customer.clone(), customer: CustomerId(into.0), merged_at: at };
         self.planned.aliases.extend(line.merged_into.map(alias));
