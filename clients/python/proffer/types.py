@@ -4710,6 +4710,7 @@ class ListedRecord(TypedDict):
     outcome: NotRequired[str | None]
     placementId: NotRequired[str | None]
     properties: NotRequired[dict[str, Any] | None]
+    redeemer: NotRequired[int | None]
     refundId: NotRequired[str | None]
     reportedBy: NotRequired[str | None]
     summary: NotRequired[ListedSummary | None]

@@ -5330,6 +5330,7 @@ export interface components {
             outcome?: string | null;
             placementId?: string | null;
             properties?: Record<string, unknown> | null;
+            redeemer?: number | null;
             refundId?: string | null;
             reportedBy?: string | null;
             summary?: components["schemas"]["ListedSummary"] | null;

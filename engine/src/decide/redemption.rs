@@ -79,7 +79,10 @@ impl Situation<'_> {
         let offer = promise.offer;
 
         let at = self.snapshot.customer_instant(self.subject, self.at.now).unwrap_or(*self.at);
-        let respond = self.redemption(catalog, &promise, &call.step, &at);
+        let mut respond = self.redemption(catalog, &promise, &call.step, &at);
+        if let Some(order) = &mut respond.order {
+            order.message.redeemer = call.redeemer;
+        }
         let order = self.known_order(&respond);
         let holds = || self.code_holds().iter().filter(|hold| hold.promise.offer == offer);
         if let Some(blocked) = blocked.filter(|_| order.is_none() && holds().next().is_none()) {
@@ -102,6 +105,9 @@ impl Situation<'_> {
         let is_undone = order.as_ref().map(OrderFacts::is_undone);
         match (&call.step, is_undone.or_else(|| self.was_erased_undone(&respond))) {
             (CodeStep::Redeem(_), Some(true)) => return Err(Rejection::Refunded.into()),
+            (CodeStep::Refund(_), _) if order.as_ref().is_some_and(OrderFacts::has_live_redemption) => {
+                return Ok((accepted, record(respond)));
+            }
             (CodeStep::Redeem(_), Some(false)) | (CodeStep::Refund(_), Some(true)) => {
                 return Ok((Accepted { is_repeat: true, ..accepted }, None));
             }

@@ -136,6 +136,9 @@ struct ListedRecord<'a> {
     /// `contact` or `order`: the fact without which this conversion or refund does not count.
     #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<&'static str>,
+    /// For one of an order's several redemptions, and for its refund: a hash of the id that has redeemed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    redeemer: Option<u32>,
     /// The periods of the calendar caps that began to count in a former time zone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     cap_periods: Vec<ListedCapPeriod<'a>>,
@@ -223,7 +226,8 @@ fn records<'a>(
             order.for_export().into_iter().enumerate().filter(|(_, fact)| !order.is_redemption() || has_offer(fact));
         for (number, fact) in facts {
             let waits_for = order.awaits_order(&fact).then_some("order");
-            let line = ListedRecord { waits_for, ..line_of(catalog, fact, number) };
+            let redeemer = order.has_several_redemptions().then_some(fact.message.redeemer);
+            let line = ListedRecord { waits_for, redeemer, ..line_of(catalog, fact, number) };
             let line = match order.id.is_empty() {
                 true => ListedRecord { id: Some(format!("{:016x}", order.hash)), ..line },
                 false => ListedRecord { order_id: Some(order.id.clone()), ..line },

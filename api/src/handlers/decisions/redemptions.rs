@@ -156,6 +156,7 @@ async fn answer(ctx: Arc<RequestContext>, step: MakeStep) -> HandlerResult {
         cart: body.cart_id.0.to_string(),
         subtotal: body.subtotal.map(|money| money.0),
         blocked_until: None,
+        redeemer: request.customer.fingerprint(),
     };
 
     Ok(json_ok(&match &ctx.handle().use_code(request, call, ctx.deadline).await? {

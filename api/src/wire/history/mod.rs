@@ -54,6 +54,8 @@ record! {
         pub implied_until: Option<Name> => "impliedUntil" = None,
         /// Set by an export of profiles, on a conversion or a refund that does not count yet: `contact` or `order`.
         pub waits_for: Option<Name> => "waitsFor" = None,
+        /// Set by an export of profiles, on a redemption and its refund: a hash that tells the redemptions of merged ids apart.
+        pub redeemer: Option<u32> => "redeemer" = None,
         /// Set by an export of profiles: the periods of the calendar caps that began to count in a former time zone.
         pub cap_periods: Vec<CapPeriodLine> => "capPeriods" = Vec::new(),
         /// Set by an export of profiles: the keys of the offer's profile caps that must not count the record.

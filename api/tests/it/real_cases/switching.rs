@@ -109,7 +109,8 @@ async fn open() -> Shop {
         cap("all", "profile", false),
         cap("global", "global", false),
         counting("impression"),
-        counting("redemption"),
+        with(counting("redemption"), json!({"key": "returned", "returnOnRefund": true})),
+        with(counting("redemption"), json!({"key": "kept", "returnOnRefund": false})),
     ];
     let metrics = [
         json!({"name": "views", "outcomes": ["impression"]}),
@@ -386,6 +387,9 @@ async fn an_imported_refund_finds_its_redemption_in_any_order_of_merges() {
             shop.post("profiles/ann/merge", json!({"from": from})).await;
         }
         assert_eq!(redeemed(&shop).await, 1, "merged {merged:?}");
+
+        shop.import(json!({"history": [redemption_line("ann"), refund_line("lead")]})).await;
+        assert_eq!(redeemed(&shop).await, 1, "imported again after {merged:?}");
     }
 }
 
@@ -407,33 +411,71 @@ async fn the_refunds_of_two_redeemers_outlast_their_merge_and_a_repeated_import(
     assert_eq!(redeemed(&new).await, 0);
 }
 
+/// Runs the steps of a switch. Those before the `trial` export, and the one at `missed`, reach only the old cluster.
+async fn check_trial(steps: &[Step], trial: usize, missed: Option<usize>, is_reversed: bool) {
+    let [old, new] = [open().await, open().await];
+    for (place, step) in steps.iter().enumerate() {
+        if place == trial {
+            new.import(json!({"history": export(&old).await})).await;
+        }
+        [&old, &new].iter().for_each(|shop| shop.node.clock.advance(Duration::from_secs(1)));
+        step.send(&old).await;
+        if place >= trial && missed != Some(place) {
+            step.send(&new).await;
+        }
+    }
+
+    let mut history = export(&old).await;
+    history.sort_by_key(|line| (line["customerId"] == "ann") != is_reversed);
+    for lines in history.chunk_by(|one, other| one["customerId"] == other["customerId"]) {
+        new.import(json!({"history": lines})).await;
+    }
+
+    let context = format!("{:#?}, trial at {trial}, missed {missed:?}, reversed: {is_reversed}", lines(steps));
+    assert_eq!(counts(&new).await, counts(&old).await, "{context}");
+    for shop in [old, new] {
+        shop.node.stop().await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_final_export_changes_no_redemption_that_both_clusters_have_counted_since_a_trial() {
+async fn a_final_export_gives_its_redemptions_to_a_cluster_that_has_had_a_trial_and_live_calls() {
     let step = |customer, call| Step { call, customer, offer: "bike", total: 10 };
     let [of_ann, of_lead] = IDS.map(|id| step(id, Call::Redemption));
     let [refund, lead_refund] = IDS.map(|id| step(id, Call::CodeRefund));
     let merge = step("ann", Call::Merge);
 
-    let trials: [(&[Step], &[Step]); 5] = [
-        (&[of_ann], &[of_lead, merge]),
-        (&[of_ann, refund], &[of_lead, merge]),
-        (&[of_ann, of_lead], &[lead_refund, merge]),
-        (&[of_lead, of_ann], &[merge, refund]),
-        (&[of_lead], &[lead_refund, merge]),
+    let histories: [&[Step]; 5] = [
+        &[of_lead, of_ann, merge],
+        &[of_ann, refund, of_lead, merge],
+        &[of_ann, of_lead, lead_refund, merge],
+        &[of_lead, of_ann, merge, refund],
+        &[merge, of_lead, refund],
     ];
-    for (before, during) in trials {
-        let [old, new] = [open().await, open().await];
-        for (steps, shops) in [(before, &[&old][..]), (during, &[&old, &new])] {
-            for step in steps {
-                [&old, &new].iter().for_each(|shop| shop.node.clock.advance(Duration::from_secs(1)));
-                for shop in shops {
-                    step.send(shop).await;
-                }
+    for steps in histories {
+        for trial in 0..=steps.len() {
+            for missed in (trial..steps.len()).map(Some).chain([None]) {
+                check_trial(steps, trial, missed, trial % 2 == 0).await;
             }
-            new.import(json!({"history": export(&old).await})).await;
+            check_trial(steps, trial, None, trial % 2 == 1).await;
         }
-        assert_eq!(counts(&new).await, counts(&old).await, "{:?}, then {:?}", lines(before), lines(during));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_refund_undoes_a_live_redemption_in_the_profile_and_a_live_one_in_the_reports() {
+    let shop = open().await;
+    let step = |customer, call| Step { call, customer, offer: "bike", total: 10 };
+    let counted = async || (redeemed(&shop).await, shop.get("reports").await["items"][0]["redemptions"].take());
+    step("ann", Call::Merge).send(&shop).await;
+    step("lead", Call::Redemption).send(&shop).await;
+
+    shop.import(json!({"history": [redemption_line("ann")]})).await;
+    assert_eq!(counted().await, (json!(1), json!(1)));
+    shop.import(json!({"history": [refund_line("ann")]})).await;
+    assert_eq!(counted().await, (json!(0), json!(1)));
+    step("ann", Call::CodeRefund).send(&shop).await;
+    assert_eq!(counted().await, (json!(0), json!(0)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -445,5 +487,40 @@ async fn a_live_refund_stays_with_an_imported_redemption_that_is_corrected_under
     }
 
     shop.import(json!({"history": [with(redemption_line("ann"), json!({"timestamp": "2026-05-29"}))]})).await;
+    assert_eq!(redeemed(&shop).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_redemption_is_the_same_as_an_earlier_live_one_under_another_id() {
+    let step = |customer, call| Step { call, customer, offer: "bike", total: 10 };
+    let old = open().await;
+    step("lead", Call::Redemption).send(&old).await;
+    step("ann", Call::Merge).send(&old).await;
+
+    for history in [export(&old).await, vec![redemption_line("lead")]] {
+        for customer in IDS {
+            let new = open().await;
+            step(customer, Call::Redemption).send(&new).await;
+            new.node.clock.advance(Duration::from_secs(1));
+
+            for _ in 0..2 {
+                new.import(json!({"history": history})).await;
+                step("ann", Call::Merge).send(&new).await;
+                assert_eq!(counts(&new).await, counts(&old).await, "live under {customer}: {history:#?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_refund_under_a_third_id_undoes_the_redemptions_of_all_merged_ids() {
+    let shop = open().await;
+    for customer in ["lead", "cat"] {
+        Step { call: Call::Redemption, customer, offer: "bike", total: 10 }.send(&shop).await;
+        shop.post("profiles/ann/merge", json!({"from": customer})).await;
+    }
+    assert_eq!(redeemed(&shop).await, 2);
+
+    shop.import(json!({"history": [refund_line("ann")]})).await;
     assert_eq!(redeemed(&shop).await, 0);
 }

@@ -86,7 +86,12 @@ impl<L: StateReader> Draft<'_, L> {
         let mut taken = Vec::new();
         let mut surplus = Vec::new();
         let mut seen = BTreeMap::<CapKey, usize>::new();
-        order.units.sort_dyn_by_key(|unit| (unit.state, unit.at));
+
+        // Of several redemptions, the refunded one gives up its unit, which can lie in another period.
+        let standing = if order.is_redemption() { order.standing_redemptions() } else { Vec::new() };
+        let times = Vec::from_iter(standing.iter().map(|report| report.at));
+        let is_standing = |unit: &Unit| matches!(unit.account, TakeAccount::Profile { .. }) && times.contains(&unit.at);
+        order.units.sort_dyn_by_key(|unit| (!is_standing(unit), unit.state, unit.at));
 
         let unclaimed: Vec<Unit> = order.units.iter().copied().filter(|unit| unit.is_unclaimed(order)).collect();
         order.units.retain(|unit| !unclaimed.contains(unit));

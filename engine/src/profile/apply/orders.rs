@@ -235,11 +235,7 @@ impl<L: StateReader> Draft<'_, L> {
             false => self.claim_order(id, profile, (respond, order), &mut claim, &mut answer)?,
         };
 
-        let mut fact = order.fact(self.trust.into(), self.now(), Some(claim), &respond.metrics.feeds);
-        if fact.is_of_code() {
-            fact.message.redeemer = id.customer.fingerprint();
-        }
-
+        let fact = order.fact(self.trust.into(), self.now(), Some(claim), &respond.metrics.feeds);
         let Recorded { answer: of_refund, mut records, .. } = self.record_fact(id, profile, order, &fact, cost)?;
         profile.interactions.get_or_insert_default().metrics.forget(&respond.metrics.deleted);
 
@@ -390,11 +386,6 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(OrderError::Moved.into());
         }
 
-        // An export lists the redemptions of all merged ids under one of them.
-        let redeemer = (record.export.is_none() || order.is_refund()).then_some(record.scope);
-        if history.orders.get(order.hash).is_some_and(|known| known.has_live_redemption_of(redeemer)) {
-            return Ok(Recorded::default());
-        }
         if let Some(until) = record.waits_until {
             return Ok(self.import_waiting(id, profile, (record, order), (at, until)));
         }
@@ -412,7 +403,11 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
 
-        let fact = order.fact(Source::Import, at, record.claim, &record.feeds);
+        let mut fact = order.fact(Source::Import, at, record.claim, &record.feeds);
+        if fact.is_of_code() && !record.names_redeemer {
+            let known = history.orders.get(order.hash).unwrap_or_default();
+            fact.message.redeemer = known.redeemer_of_line(&fact.message);
+        }
         Ok(self.record_fact(id, profile, order, &fact, Cost { units, ..Cost::default() })?)
     }
 
@@ -504,9 +499,8 @@ impl<L: StateReader> Draft<'_, L> {
     /// before an erasure or in another system, booking the result gives back what it has counted again.
     fn unite(&mut self, id: &ProfileId, profile: &mut Profile, versions: &[OrderFacts]) -> OrderFacts {
         let repeated = match versions {
-            [live, copy] | [copy, live] if copy.is_copy_of_redemption(live) => {
-                return OrderFacts { units: [&*live.units, &*copy.units].concat(), ..live.clone() };
-            }
+            [own, other] if let Some(copy) = own.as_copy_of_redemption(other) => return copy.union(other),
+            [own, other] if let Some(copy) = other.as_copy_of_redemption(own) => return own.union(&copy),
             [own, other] if other.repeats(own) => Some(own.union_with_repeat(other)),
             [own, other] if own.repeats(other) => Some(other.union_with_repeat(own)),
             _ => None,

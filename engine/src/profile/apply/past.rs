@@ -341,10 +341,13 @@ impl<L: StateReader> Draft<'_, L> {
         after.provisional.retain(|accepted| accepted.message.variant != digest);
 
         let mut freed = [Vec::new()];
-        if let Some(&Fact { at, claim: Some(claim), .. }) = before.reports().find(|report| is_meant(report)) {
+        if let Some(&Fact { at, claim: Some(claim), ref message, .. }) =
+            before.reports().find(|report| is_meant(report))
+        {
             // Another report of the same outcome has shared the units, and now needs them at its own time.
             let is_same = |other: Claim| other.subject() == claim.subject() && !other.is_withheld();
-            let heir = after.reports().find(|report| report.claim.is_some_and(is_same)).map(|report| report.at);
+            let heirs = after.reports().filter(|report| report.claim.is_some_and(is_same));
+            let heir = heirs.min_by_key(|report| report.message.redeemer != message.redeemer).map(|report| report.at);
             let is_own = |unit: &mut Unit| match claim.basis {
                 Basis::Named => caps.contains(&unit.cap) && (heir.is_none() || unit.at == at),
                 // A claim that has waited took its units later than its import.

@@ -79,6 +79,8 @@ pub struct PastRequest<'a> {
     pub implied_until: Option<Timestamp>,
     /// Present if the conversion or the refund did not count yet at the time of its export.
     pub waits_for: Option<Awaited>,
+    /// Present if an exported order has several redemptions: the fingerprint of the id that has redeemed.
+    pub redeemer: Option<u32>,
 }
 
 /// The fact without which an exported conversion or refund does not count.
@@ -153,6 +155,8 @@ pub struct PastRecord {
     pub(crate) implied_until: Option<Timestamp>,
     /// Present if the record [waits](PastRequest::waits_for): the end of the outcome window of its conversion.
     pub(crate) waits_until: Option<Timestamp>,
+    /// True if the line has a [redeemer](PastRequest::redeemer).
+    pub(crate) names_redeemer: bool,
 }
 
 /// The entry that a past record adds to its profile's history.
@@ -205,6 +209,7 @@ impl PastRecord {
             reported_by,
             implied_until,
             waits_for,
+            redeemer,
         } = request;
         // An export names each category.
         let category = category.or_else(|| catalog.category_of(offer.filter(|_| position.is_none())?));
@@ -254,9 +259,11 @@ impl PastRecord {
         feeds_of(catalog, &happening, Trigger::Itself, &mut feeds);
         if let Some(order) = &mut order {
             if claim.is_some_and(|claim| claim.outcome == REDEMPTION) {
-                order.message.redeemer = scope;
-                // Each id that has redeemed has a refund of its own, with the same `refundId`.
-                digest ^= if order.is_refund() { u64::from(scope) } else { 0 };
+                order.message.redeemer = redeemer.unwrap_or(scope);
+                // The lines of two redeemers can have the same `refundId`, or the same `id` from an export.
+                if order.is_refund() || redeemer.is_some() {
+                    digest ^= u64::from(order.message.redeemer);
+                }
             }
 
             order.message.keep_details(catalog, &happening);
@@ -289,6 +296,7 @@ impl PastRecord {
             feeds,
             order,
             claim,
+            names_redeemer: redeemer.is_some(),
             implied_until,
             waits_until: waits_for.map(|_| now.now.plus_ms(catalog.outcome_window_ms())),
         }

@@ -24,6 +24,8 @@ pub struct CodeCall {
     pub subtotal: Option<Micros>,
     /// The end of the block, if the customer or the cart has had too many wrong codes.
     pub blocked_until: Option<Timestamp>,
+    /// The [fingerprint](crate::keys::CustomerId::fingerprint) of the id that the shop has sent, which may be a merged one.
+    pub redeemer: u32,
 }
 
 /// The action of a [`CodeCall`].

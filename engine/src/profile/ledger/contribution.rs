@@ -151,9 +151,8 @@ impl OrderFacts {
 
     /// Returns the reports and refunds from which an import, which trusts all of its lines alike, gets the same counts.
     pub fn for_export(&self) -> Vec<Fact> {
-        // An imported refund would undo the redemptions of all merged profiles.
-        if self.is_redemption() && !self.is_undone() {
-            return self.reports().filter(|redemption| self.refunds_of(redemption).is_empty()).cloned().collect();
+        if self.is_redemption() && self.reports().next().is_some() {
+            return self.redemptions().iter().flat_map(|facts| redemption_for_export(facts)).collect();
         }
 
         let balance = self.balance();
@@ -161,7 +160,6 @@ impl OrderFacts {
             let mut better = self.facts.iter().filter(|other| other.source > fact.source);
             better.any(|other| match fact.refund_id() {
                 Some(id) => other.refund_id() == Some(id),
-                None if fact.is_of_code() => false,
                 None => {
                     let has_amount = other.message.amount.is_some() || fact.message.amount.is_none();
                     other.refund_id().is_none() && other.way() == fact.way() && has_amount
@@ -199,6 +197,19 @@ impl OrderFacts {
     }
 }
 
+/// Returns the most trusted report among the facts of one redemption, and its first refund.
+fn redemption_for_export(facts: &[&Fact]) -> Vec<Fact> {
+    let reports = facts.iter().filter(|fact| fact.refund_id().is_none());
+    let Some(&report) = reports.min_by_key(|report| std::cmp::Reverse(report.source)) else { return Vec::new() };
+
+    let mut refund = facts.iter().copied().find(|fact| fact.refund_id().is_some()).cloned();
+    if let Some(refund) = &mut refund {
+        refund.message.redeemer = report.message.redeemer;
+        refund.message.amount = None;
+    }
+    [report.clone()].into_iter().chain(refund).collect()
+}
+
 /// Returns what the facts of an order count. Budgets, reports and experiments see only its live facts.
 pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
     let mut counts = Contribution::default();
@@ -215,8 +226,8 @@ pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
     }
 
     // Each redemption was a discount of its own.
-    for redemption in order.reports() {
-        counts.add_purchase(order.refunds_of(redemption).into_iter().chain([redemption]), &[], order.origin);
+    for facts in order.redemptions() {
+        counts.add_purchase(facts.iter().copied(), &[], order.origin);
     }
     counts
 }

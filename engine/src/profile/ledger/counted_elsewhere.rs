@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use crate::catalog::outcomes::CONVERSION;
 use crate::keys::OutcomeKey;
 use crate::profile::command::trust::Trust;
-use crate::profile::ledger::facts::{Candidate, Claim, Fact, OrderFacts, Source};
+use crate::profile::ledger::facts::{Candidate, Claim, Fact, Message, OrderFacts, Source};
 use crate::time::Timestamp;
 
 impl Fact {
@@ -76,22 +76,35 @@ impl OrderFacts {
         self.received_at.is_none() && self.was_imported_before(live.received_at) && self.has_exported_revenue()
     }
 
-    fn was_imported_before(&self, at: Option<Timestamp>) -> bool {
+    pub(super) fn was_imported_before(&self, at: Option<Timestamp>) -> bool {
         self.marked_at.zip(at).is_some_and(|(marked_at, at)| marked_at < at)
     }
 
-    /// Returns true if this redemption was only imported, and `live` had it by then. A shop writes to both systems then.
-    pub(crate) fn is_copy_of_redemption(&self, live: &OrderFacts) -> bool {
-        let is_earlier = |report: &Fact| report.is_live() && !self.was_imported_before(Some(report.at));
-        self.is_redemption() && !self.facts.iter().any(Fact::is_live) && live.reports().any(is_earlier)
+    /// Returns the redeemer of a history line that names only its customer. A file that overlaps the switch can have a
+    /// live redemption under another id.
+    pub(crate) fn redeemer_of_line(&self, line: &Message) -> u32 {
+        let stored = self.facts.iter().find(|known| !known.is_live() && known.message.variant == line.variant);
+        let own = || self.reports().find(|report| report.message.redeemer == line.redeemer);
+        let earlier = || self.redemption_before_import(self).filter(|_| line.refund.is_none());
+        let known = stored.or_else(own).or_else(earlier);
+        known.map_or(line.redeemer, |fact| fact.message.redeemer)
     }
 
-    /// Returns true if a history line would be the copy of a live redemption, or of its refund. `redeemer` is the id of
-    /// the line, or `None` if the line may be that of any merged id.
-    pub(crate) fn has_live_redemption_of(&self, redeemer: Option<u32>) -> bool {
-        let is_theirs = |report: &Fact| redeemer.is_none_or(|redeemer| redeemer == report.message.redeemer);
-        let mut live = self.reports().filter(|report| report.is_live() && report.is_of_code());
-        live.any(|report| is_theirs(report) || !self.was_imported_before(Some(report.at)))
+    /// Returns a live redemption that came before `imported`, which is a version of this order, got its first line.
+    fn redemption_before_import(&self, imported: &OrderFacts) -> Option<&Fact> {
+        self.reports().find(|report| report.is_live() && !imported.was_imported_before(Some(report.at)))
+    }
+
+    /// Returns this version of the order as it would be had its one imported redemption come after the merge with `live`.
+    pub(crate) fn as_copy_of_redemption(&self, live: &OrderFacts) -> Option<OrderFacts> {
+        let is_one_line =
+            self.is_redemption() && !self.has_several_redemptions() && !self.facts.iter().any(Fact::is_live);
+        live.redemption_before_import(self).filter(|_| is_one_line)?;
+
+        let known = OrderFacts { marked_at: self.marked_at, ..live.clone() };
+        let mut copy = self.clone();
+        copy.facts.iter_mut().for_each(|fact| fact.message.redeemer = known.redeemer_of_line(&fact.message));
+        Some(copy)
     }
 
     /// Returns a claim of any source on the same offer and outcome. One that counts comes before a withheld one.

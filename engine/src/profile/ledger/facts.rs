@@ -1,5 +1,6 @@
 //! The facts of one order: its reports and refunds, each with an identity, a time and a source.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
@@ -121,7 +122,7 @@ pub struct Message {
     pub refund: Option<RefundId>,
     /// Tells apart the reports of one type and offer: a hash of an event's details, or of a history line's identity.
     pub variant: u64,
-    /// For a redemption and its refund: the fingerprint of the id that has redeemed. It tells merged profiles apart.
+    /// For a redemption and its refund: the fingerprint of the id that the shop has sent. It tells merged profiles apart.
     pub redeemer: u32,
     /// True for a refund that a merged profile has reported too. It counts nothing, but its key stays known.
     pub is_copy: bool,
@@ -505,23 +506,48 @@ impl OrderFacts {
         self.facts.iter().any(Fact::is_of_code)
     }
 
-    /// Returns the refunds that undo a redemption. Those of another profile, from before a merge, do not.
-    pub(super) fn refunds_of(&self, redemption: &Fact) -> Vec<&Fact> {
-        let has_redeemed = |redeemer| self.reports().any(|known| known.message.redeemer == redeemer);
-        let undoes = |refund: &&Fact| match (redemption.is_live(), refund.is_live()) {
-            _ if refund.message.redeemer == redemption.message.redeemer => true,
-            (true, _) => false,
-            // The line of the redemption can come again under another id of the customer.
-            (false, true) => refund.message.variant == redemption.message.variant,
-            // So can the line of the refund.
-            (false, false) => !has_redeemed(refund.message.redeemer),
+    /// Returns the facts of each redemption: what any source has reported of one redeemer, with its refunds.
+    pub(super) fn redemptions(&self) -> Vec<Vec<&Fact>> {
+        let redeemers = BTreeSet::from_iter(self.reports().map(|report| report.message.redeemer));
+        let undoes = |refund: &Fact, report: &Fact| match (refund.is_live(), report.is_live()) {
+            (true, true) => false,
+            // A corrected line can have another id of the customer.
+            (true, false) => refund.message.variant == report.message.variant,
+            // A file can have the refund under another id than the redemption.
+            (false, _) if redeemers.contains(&refund.message.redeemer) => false,
+            (false, is_live) => !is_live || !self.was_imported_before(Some(report.at)),
         };
-        self.facts.iter().filter(|fact| fact.message.refund.is_some()).filter(undoes).collect()
+
+        let facts_of = |&redeemer: &u32| {
+            let reports = || self.reports().filter(|report| report.message.redeemer == redeemer);
+            let is_refund = |fact: &Fact| fact.refund_id().is_some() && reports().any(|report| undoes(fact, report));
+            self.facts.iter().filter(|fact| fact.message.redeemer == redeemer || is_refund(fact)).collect()
+        };
+        redeemers.iter().map(facts_of).collect()
+    }
+
+    /// Returns true if ids that are now merged have each redeemed the code for the order.
+    pub fn has_several_redemptions(&self) -> bool {
+        self.is_redemption() && self.redemptions().len() > 1
+    }
+
+    /// Returns the reports of the redemptions that were not refunded.
+    pub(crate) fn standing_redemptions(&self) -> Vec<&Fact> {
+        let stands = |facts: &Vec<&Fact>| facts.iter().all(|fact| fact.refund_id().is_none());
+        self.redemptions().into_iter().filter(stands).flatten().collect()
     }
 
     /// Returns true if each redemption of the code was refunded.
     pub(crate) fn is_undone(&self) -> bool {
-        self.reports().all(|redemption| !self.refunds_of(redemption).is_empty())
+        self.standing_redemptions().is_empty()
+    }
+
+    /// Returns true if reports and budgets still count a redemption. They see no imported refund.
+    pub(crate) fn has_live_redemption(&self) -> bool {
+        self.redemptions().into_iter().any(|mut facts| {
+            facts.retain(|fact| fact.is_live());
+            !facts.is_empty() && facts.iter().all(|fact| fact.refund_id().is_none())
+        })
     }
 
     /// Returns the accounts of the global caps that the order has a unit of, or may need one of.

@@ -212,7 +212,8 @@ impl ErasedOrder {
     fn of(order: &OrderFacts, person: &CustomerId) -> Option<Self> {
         let lines = contribution(order).lines;
         let heirs = if order.balance().is_confirmed() { Heirs::All } else { Heirs::NoDevices };
-        let kind = match (order.is_redemption() && order.is_undone(), lines.is_empty(), heirs) {
+        let is_undone = order.is_redemption() && order.is_undone() && !order.has_live_redemption();
+        let kind = match (is_undone, lines.is_empty(), heirs) {
             (true, ..) => ErasedKind::Undone,
             (false, false, _) => ErasedKind::Counted,
             (false, true, Heirs::All) => ErasedKind::Uncounted,

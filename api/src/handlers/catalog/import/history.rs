@@ -359,6 +359,7 @@ impl<'a> Planner<'a> {
             ("exemptCaps", !line.exempt_caps.is_empty() && position.is_none()),
             ("impliedUntil", line.implied_until.is_some() && (position.is_none() || implied_until.is_none())),
             ("waitsFor", line.waits_for.is_some() && position.is_none()),
+            ("redeemer", line.redeemer.is_some() && line.exported_by.is_none()),
             ("capPeriods", !line.cap_periods.is_empty() && position.is_none()),
             ("exemptMetrics", !line.exempt_metrics.is_empty() && position.is_none()),
         ];
@@ -465,6 +466,7 @@ impl<'a> Planner<'a> {
             reported_by,
             implied_until,
             waits_for,
+            redeemer: line.redeemer,
         };
         let mut record = PastRecord::plan(catalog, request, &self.now);
         if let Some(summary) = summary {

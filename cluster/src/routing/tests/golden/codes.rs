@@ -21,7 +21,7 @@ pub(super) fn request() -> ShardRequest {
     let step = CodeStep::Redeem("o".to_owned());
     let code = "A".to_owned();
     let cart = "k".to_owned();
-    let call = CodeCall { step, code, cart, subtotal: Some(Micros(3)), blocked_until: Some(Timestamp(4)) };
+    let call = CodeCall { step, code, cart, subtotal: Some(Micros(3)), blocked_until: Some(Timestamp(4)), redeemer: 5 };
     ShardRequest::Code(Arc::new(CodeRequest {
         request: Request::new(tenant(), customer("c")),
         call,
