@@ -224,9 +224,10 @@ fn records<'a>(
         let has_offer = |fact: &Fact| fact.message.offer.is_some_and(|offer| catalog.offers().get(offer).is_some());
         let facts =
             order.for_export().into_iter().enumerate().filter(|(_, fact)| !order.is_redemption() || has_offer(fact));
+        let has_several = order.has_several_redemptions();
         for (number, fact) in facts {
             let waits_for = order.awaits_order(&fact).then_some("order");
-            let redeemer = order.has_several_redemptions().then_some(fact.message.redeemer);
+            let redeemer = has_several.then_some(fact.message.redeemer);
             let line = ListedRecord { waits_for, redeemer, ..line_of(catalog, fact, number) };
             let line = match order.id.is_empty() {
                 true => ListedRecord { id: Some(format!("{:016x}", order.hash)), ..line },

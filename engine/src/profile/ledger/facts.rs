@@ -506,7 +506,7 @@ impl OrderFacts {
         self.facts.iter().any(Fact::is_of_code)
     }
 
-    /// Returns the facts of each redemption: what any source has reported of one redeemer, with its refunds.
+    /// Returns the facts of each redemption: what any source has reported of one redeemer, with its refunds. O(facts²).
     pub(super) fn redemptions(&self) -> Vec<Vec<&Fact>> {
         let redeemers = BTreeSet::from_iter(self.reports().map(|report| report.message.redeemer));
         let undoes = |refund: &Fact, report: &Fact| match (refund.is_live(), report.is_live()) {
@@ -519,8 +519,8 @@ impl OrderFacts {
         };
 
         let facts_of = |&redeemer: &u32| {
-            let reports = || self.reports().filter(|report| report.message.redeemer == redeemer);
-            let is_refund = |fact: &Fact| fact.refund_id().is_some() && reports().any(|report| undoes(fact, report));
+            let reports = Vec::from_iter(self.reports().filter(|report| report.message.redeemer == redeemer));
+            let is_refund = |fact: &Fact| fact.refund_id().is_some() && reports.iter().any(|own| undoes(fact, own));
             self.facts.iter().filter(|fact| fact.message.redeemer == redeemer || is_refund(fact)).collect()
         };
         redeemers.iter().map(facts_of).collect()
