@@ -5,6 +5,8 @@ use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
 
 use crate::process::{BINARY, Node};
 
@@ -327,6 +329,49 @@ async fn each_line_of_a_history_counts_once_although_lines_are_equal_and_the_fil
     }
     assert_eq!([shop.offers_to("ann").await, shop.offers_to("bob").await], [false, true]);
     assert_eq!(shop.profile("bob").await["metrics"]["items"], 4);
+}
+
+/// Passes all calls on to the node at `url`, but answers the first write as a node does that has stopped halfway.
+async fn proxy_with_one_busy_answer(listener: TcpListener, url: &str) -> ! {
+    let busy = json!({"type": "/problems/overloaded", "title": "Overloaded", "status": 429, "detail": "busy",
+        "retryable": true, "outcome": "unknown"});
+    let mut busy = Some(busy.to_string());
+    loop {
+        let mut stream = BufReader::new(listener.accept().await.expect("a connection").0);
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.expect("a request") > 0 {}
+        let [method, path, ..] = Vec::from_iter(head.split(' '))[..] else { continue };
+
+        let header = |name| head.lines().find_map(|line| line.strip_prefix(name));
+        let mut body = vec![0; header("content-length: ").map_or(0, |length| length.parse().expect("a length"))];
+        stream.read_exact(&mut body).await.expect("a body");
+        let request = reqwest::Client::new().request(method.parse().expect("a method"), format!("{url}{path}"));
+        let request = request.header("Content-Type", header("content-type: ").unwrap_or_default()).body(body);
+        let answer = request.header("X-API-Key", "proffer-dev-key").send().await.expect("the node answers");
+
+        let (status, body) = match busy.take_if(|_| path.contains("dryRun=false")) {
+            Some(problem) => (reqwest::StatusCode::TOO_MANY_REQUESTS, problem),
+            None => (answer.status(), answer.text().await.expect("a body")),
+        };
+        let reply = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(reply.as_bytes()).await.expect("the client reads");
+    }
+}
+
+#[tokio::test]
+async fn history_that_a_busy_node_has_written_before_a_retry_is_reported_as_written() {
+    let shop = Shop::offering_if("age", "gt", json!(0)).await;
+    shop.write("history.csv", "customerId,timestamp,outcome,offerId\nann,2025-12-24,impression,A\n");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let command = format!("proffer import history.csv --url http://{}", listener.local_addr().expect("an address"));
+
+    let mut process = tokio::process::Command::from(shop.command(&command));
+    let output = tokio::select! {
+        output = process.output() => Shop::result_of(output.expect("the shell runs")).unwrap(),
+        never = proxy_with_one_busy_answer(listener, &shop.node.url) => never,
+    };
+    assert!(output.contains("history written: 1") && output.contains("up to 1 of the written lines"), "{output}");
+    assert!(!output.contains("lines that added nothing"), "{output}");
 }
 
 #[tokio::test]

@@ -16,8 +16,23 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn post(client: &Client, path: &str, content_type: &str, body: Vec<u8>) -> anyhow::Result<Value> {
+    Ok(post_with_attempts(client, path, content_type, body).await?.0)
+}
+
+/// Like [`post`], and also returns the number of calls that were needed.
+pub(super) async fn post_with_attempts(
+    client: &Client,
+    path: &str,
+    content_type: &str,
+    body: Vec<u8>,
+) -> anyhow::Result<(Value, u32)> {
     let path = format!("/api/v1{path}");
-    retry(|| client.send(Method::POST, &path, content_type, body.clone(), &[])).await
+    let mut attempts = 0;
+    let answer = retry(|| {
+        attempts += 1;
+        client.send(Method::POST, &path, content_type, body.clone(), &[])
+    });
+    Ok((answer.await?, attempts))
 }
 
 /// Fetches all pages of a list endpoint, and returns their items.

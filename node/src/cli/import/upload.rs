@@ -1,6 +1,8 @@
 //! Sends the files to the node twice: as a dry run, then to be written.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, bail, ensure};
 use proffer_api::answers::{BadLine, ChangeSetLink, Imported, ImportedCatalog};
@@ -9,7 +11,7 @@ use proffer_api::wire::value;
 use proffer_engine::catalog::EntityKind;
 
 use super::by_customer::ByCustomer;
-use super::call::post;
+use super::call::{post, post_with_attempts};
 use super::cell::{close, write_text};
 use super::faults::Faults;
 use super::kind::Kind;
@@ -56,6 +58,8 @@ pub(super) struct Upload<'a> {
     valid: Vec<usize>,
     /// The number of lines of history or opt-outs that the node has skipped since this was last reset.
     unchanged: usize,
+    /// The history lines that a repeated call has found unchanged. An earlier attempt may have written them.
+    found_on_retry: Arc<AtomicUsize>,
     /// The lines of each part of history, which the check has read and the write sends in another order.
     history: BTreeMap<usize, ByCustomer>,
     pub warnings: BTreeSet<String>,
@@ -84,6 +88,7 @@ impl<'a> Upload<'a> {
             together,
             valid,
             unchanged: 0,
+            found_on_retry: Arc::default(),
             history,
             warnings: BTreeSet::new(),
             change_set: None,
@@ -259,6 +264,7 @@ impl<'a> Upload<'a> {
 
     async fn write_part(&mut self, part: usize) -> anyhow::Result<()> {
         self.unchanged = 0;
+        self.found_on_retry = Arc::default();
         let sent = self.stream(part, Pass::Write).await?;
         let FilePart { source, kind, .. } = &self.parts[part];
         self.print_written(&source.to_string(), kind, sent);
@@ -269,6 +275,14 @@ impl<'a> Upload<'a> {
     fn print_written(&self, source: &str, kind: &Kind, sent: usize) {
         let skipped = self.unchanged;
         eprintln!("{source}: {kind} written: {}", sent.saturating_sub(skipped));
+
+        let uncertain = self.found_on_retry.load(Ordering::Relaxed);
+        if uncertain > 0 {
+            eprintln!(
+                "{source}: the node was busy, so some lines were sent twice; up to {uncertain} of the written lines may \
+                 have been imported before, or may have added nothing. No action is needed"
+            );
+        }
 
         if skipped > 0 && *kind == Kind::OptOuts {
             eprintln!("{source}: opt-outs skipped because their customers were erased: {skipped}");
@@ -361,6 +375,7 @@ impl<'a> Upload<'a> {
         let mut body = Vec::with_capacity(lines.iter().map(size).sum());
         let numbers = self.append_good(part, lines, b'\n', &mut body);
         let client = self.client.clone();
+        let found_on_retry = Arc::clone(&self.found_on_retry);
         let url = self.url(&self.parts[part].kind.path(), pass);
         let is_rows = matches!(self.parts[part].kind, Kind::Rows(_));
 
@@ -368,9 +383,17 @@ impl<'a> Upload<'a> {
             if body.is_empty() {
                 return Ok(Vec::new());
             }
-            let answer = post(&client, &url, "application/x-ndjson", body).await?;
+            let (answer, attempts) = post_with_attempts(&client, &url, "application/x-ndjson", body).await?;
             // The answer to a write of rows has no results by kind.
-            Ok(if is_rows { Vec::new() } else { vec![typed(&answer)?] })
+            if is_rows {
+                return Ok(Vec::new());
+            }
+
+            let mut imported: Imported = typed(&answer)?;
+            if attempts > 1 && imported.kind == "history" {
+                found_on_retry.fetch_add(std::mem::take(&mut imported.unchanged), Ordering::Relaxed);
+            }
+            Ok(vec![imported])
         };
         (call, (part, numbers))
     }
