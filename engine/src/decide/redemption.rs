@@ -108,8 +108,15 @@ impl Situation<'_> {
             (CodeStep::Refund(_), _) if order.as_ref().is_some_and(OrderFacts::has_live_redemption) => {
                 return Ok((accepted, record(respond)));
             }
-            (CodeStep::Redeem(_), Some(false)) | (CodeStep::Refund(_), Some(true)) => {
-                return Ok((Accepted { is_repeat: true, ..accepted }, None));
+            // The first repeat of an imported line is stored, because the line can be removed.
+            (CodeStep::Redeem(_), Some(false)) => {
+                let is_first = order.as_ref().is_some_and(OrderFacts::lacks_live_redeem);
+                let op = is_first.then(|| record(self.with_conversion(catalog, respond, &at)));
+                return Ok((Accepted { is_repeat: true, ..accepted }, op.flatten()));
+            }
+            (CodeStep::Refund(_), Some(true)) => {
+                let is_first = order.as_ref().is_some_and(OrderFacts::lacks_live_refund);
+                return Ok((Accepted { is_repeat: true, ..accepted }, is_first.then(|| record(respond)).flatten()));
             }
             (CodeStep::Refund(_), Some(false)) if order.is_none() => return Err(Rejection::ErasedOrder.into()),
             (CodeStep::Refund(_), Some(false)) => return Ok((accepted, record(respond))),

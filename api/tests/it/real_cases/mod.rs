@@ -17,6 +17,7 @@ mod places;
 mod profiles;
 mod ranking;
 mod refunds;
+mod repeats;
 mod retries;
 mod switching;
 mod warnings;

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proffer_cluster::ports::clock::Clock;
 use proffer_fuzz::{Choices, soak};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
@@ -21,7 +22,7 @@ const OFFERS: [&str; 2] = ["bike", "kit"];
 const TOTALS: [i64; 3] = [1, 10, 100];
 
 #[derive(Clone, Copy, Debug)]
-enum Call {
+pub(super) enum Call {
     Outcome(&'static str),
     NamedOrder,
     OrderWithCoupon,
@@ -33,15 +34,15 @@ enum Call {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Step {
-    call: Call,
-    customer: &'static str,
-    offer: &'static str,
-    total: i64,
+pub(super) struct Step {
+    pub(super) call: Call,
+    pub(super) customer: &'static str,
+    pub(super) offer: &'static str,
+    pub(super) total: i64,
 }
 
 impl Step {
-    fn draw(choices: &mut Choices<'_>) -> Step {
+    pub(super) fn draw(choices: &mut Choices<'_>) -> Step {
         let calls = [
             Call::Outcome("impression"),
             Call::Outcome("click"),
@@ -67,7 +68,8 @@ impl Step {
         matches!(self.call, Call::NamedOrder | Call::OrderWithCoupon | Call::PlainOrder)
     }
 
-    async fn send(self, shop: &Shop) {
+    /// Sends the call, and returns its answer.
+    pub(super) async fn send(self, shop: &Shop) -> Value {
         let Step { customer, offer, total, .. } = self;
         let order = total.to_string();
         let outcome = |name| json!({"customerId": customer, "offerId": offer, "outcome": name});
@@ -96,11 +98,11 @@ impl Step {
             Call::Redemption => checkout("redeem").await,
             Call::CodeRefund => checkout("refund").await,
             Call::Merge => shop.post("profiles/ann/merge", json!({"from": "lead"})).await,
-        };
+        }
     }
 }
 
-async fn open() -> Shop {
+pub(super) async fn open() -> Shop {
     let shop = Shop::open().await;
     let cap = |key, scope, returns| json!({"key": key, "scope": scope, "limit": 99, "countOn": "conversion", "returnOnRefund": returns});
     let counting = |event| json!({"key": event, "scope": "profile", "limit": 99, "countOn": event});
@@ -111,12 +113,19 @@ async fn open() -> Shop {
         counting("impression"),
         with(counting("redemption"), json!({"key": "returned", "returnOnRefund": true})),
         with(counting("redemption"), json!({"key": "kept", "returnOnRefund": false})),
+        with(counting("conversion"), json!({"key": "ordered-today", "per": "day"})),
+        with(
+            counting("conversion"),
+            json!({"key": "ordered-lately", "per": "day", "window": "rolling", "returnOnRefund": true}),
+        ),
+        with(counting("redemption"), json!({"key": "redeemed-today", "per": "day"})),
     ];
     let metrics = [
         json!({"name": "views", "outcomes": ["impression"]}),
         json!({"name": "redeemed", "outcomes": ["redemption"]}),
         json!({"name": "converted", "aggregation": "sum", "outcomes": ["conversion"], "groupBy": ["offer"]}),
         json!({"name": "spent", "aggregation": "sum", "outcomes": ["conversion"], "events": ["Order Completed"]}),
+        json!({"name": "recent", "outcomes": ["conversion", "redemption"], "groupBy": ["offer"], "per": {"hours": 24}}),
     ];
 
     let offers = OFFERS.map(|id| json!({"id": id, "name": id, "status": "active", "caps": caps}));
@@ -127,7 +136,7 @@ async fn open() -> Shop {
     shop
 }
 
-async fn export(shop: &Shop) -> Vec<Value> {
+pub(super) async fn export(shop: &Shop) -> Vec<Value> {
     let mut lines = Vec::new();
     for profile in all_items(&shop.node, "profiles?history=true&").await {
         let own = json!({"customerId": profile["customerId"]});
@@ -141,9 +150,13 @@ async fn export(shop: &Shop) -> Vec<Value> {
 }
 
 /// Returns Ann's metrics, and the uses of her profile caps.
-async fn counts(shop: &Shop) -> (Value, BTreeSet<String>) {
+pub(super) async fn counts(shop: &Shop) -> (Value, BTreeSet<String>) {
     let stored = shop.get("profiles/ann/export").await;
-    let used = stored["caps"].as_array().unwrap().iter().filter(|cap| cap["used"] != 0);
+
+    // A rolling counter keeps its old uses until the next one comes.
+    let start = jiff::Timestamp::from_millisecond(shop.node.clock.wall().0 - 86_400_000).unwrap();
+    let is_running = |cap: &Value| cap["usedAt"][0].as_str().is_none_or(|at| start < at.parse().unwrap());
+    let used = stored["caps"].as_array().unwrap().iter().filter(|cap| cap["used"] != 0 && is_running(cap));
     let caps = used.map(|cap| format!("{} {} {}", cap["offerId"], cap["key"], cap["used"]));
     (shop.get("profiles/ann").await["metrics"].clone(), caps.collect())
 }
@@ -211,7 +224,7 @@ async fn check(steps: &[Step], cut: usize, delay: usize) {
     }
 }
 
-fn lines(steps: &[Step]) -> Vec<String> {
+pub(super) fn lines(steps: &[Step]) -> Vec<String> {
     steps.iter().map(|Step { call, customer, offer, total }| format!("{customer} {call:?} {offer} {total}")).collect()
 }
 
@@ -302,11 +315,11 @@ async fn a_redemption_that_was_written_to_both_clusters_under_an_alias_counts_on
 }
 
 /// Returns a history line with a redemption for order 10.
-fn redemption_line(customer: &str) -> Value {
+pub(super) fn redemption_line(customer: &str) -> Value {
     json!({"customerId": customer, "timestamp": "2026-05-30", "outcome": "redemption", "offerId": "bike", "orderId": "10"})
 }
 
-fn refund_line(customer: &str) -> Value {
+pub(super) fn refund_line(customer: &str) -> Value {
     with(redemption_line(customer), json!({"timestamp": "2026-05-31", "refundId": "r", "value": -1}))
 }
 
@@ -351,7 +364,7 @@ async fn an_export_has_a_refunded_import_of_a_redemption_beside_a_merged_live_on
     assert_eq!(counts(&new).await, counts(&old).await);
 }
 
-async fn redeemed(shop: &Shop) -> Value {
+pub(super) async fn redeemed(shop: &Shop) -> Value {
     counts(shop).await.0["redeemed"].take()
 }
 

@@ -93,7 +93,8 @@ impl<L: StateReader> Draft<'_, L> {
         let is_standing = |unit: &Unit| matches!(unit.account, TakeAccount::Profile { .. }) && times.contains(&unit.at);
         order.units.sort_dyn_by_key(|unit| (!is_standing(unit), unit.state, unit.at));
 
-        let unclaimed: Vec<Unit> = order.units.iter().copied().filter(|unit| unit.is_unclaimed(order)).collect();
+        let is_spare = |unit: &Unit| unit.is_unclaimed(order) || order.has_line_for(unit);
+        let unclaimed: Vec<Unit> = order.units.iter().copied().filter(is_spare).collect();
         order.units.retain(|unit| !unclaimed.contains(unit));
         surplus.extend(unclaimed.into_iter().filter(|unit| unit.state == UnitState::Taken));
 

@@ -34,8 +34,8 @@ impl<L: StateReader> Draft<'_, L> {
         seen: Option<OfferKey>,
     ) -> Vec<(Claim, Micros)> {
         let Some(at) = order.arrived_at() else { return Vec::new() };
-        let is_exported = order.exported_purchase().is_some();
-        let has_server = is_exported || order.leading_report().is_some_and(|report| report.source == Source::Server);
+        let is_unreported = order.unreported_purchase().is_some();
+        let has_server = is_unreported || order.leading_report().is_some_and(|report| report.source == Source::Server);
         let has_live_support = |profile: &Profile, candidate: &Candidate| match candidate.claim.basis {
             Basis::Redemption(_) => has_server,
             Basis::Named | Basis::Mention => {
@@ -46,25 +46,24 @@ impl<L: StateReader> Draft<'_, L> {
         order.provisional.retain(|candidate| !has_live_support(profile, candidate));
 
         let is_supported = |candidate: &mut Candidate| {
-            has_live_support(profile, candidate)
-                || !candidate.is_redemption() && profile.has_imported_support(candidate, at)
+            let is_outranked = is_unreported && candidate.claim.origin.source != Trust::Key;
+            let has_imported_support = || !candidate.is_redemption() && profile.has_imported_support(candidate, at);
+            !is_outranked && (has_live_support(profile, candidate) || has_imported_support())
         };
         let supported: Vec<Candidate> = order.candidates.extract_if(.., is_supported).collect();
 
         let accept = |mut candidate: Candidate| {
-            if is_exported && candidate.claim.origin.source != Trust::Key {
-                return None;
-            }
             let live = order.strengthen_claim(&candidate.claim);
-            let mut known = if is_exported { order.claim_like(&candidate.claim) } else { live };
+            let mut known = if is_unreported { order.claim_like(&candidate.claim) } else { live };
 
             // A code that was used before the holdout converts, even if another report names the holdout's decision.
+            // Only the exporter knows the holdouts of an exported order.
             if candidate.is_redemption() && !candidate.was_withheld(profile, at) {
                 candidate.claim.uncounted = None;
-                known = known.filter(|known| !known.is_withheld());
+                known = known.filter(|known| is_unreported || !known.is_withheld());
             }
             if !has_live_support(profile, &candidate) {
-                order.note_provisional(profile, &candidate, known);
+                order.note_provisional(profile, &candidate, live.and(known));
             }
 
             if known.map_or_else(|| candidate.was_withheld(profile, at), |known| known.is_withheld()) {
@@ -152,13 +151,13 @@ impl<L: StateReader> Draft<'_, L> {
         known: Option<Claim>,
     ) -> Option<(Claim, Micros)> {
         let at = order.arrived_at()?;
-        let is_exported = order.exported_purchase().is_some();
+        let is_unreported = order.unreported_purchase().is_some();
         let mut claim = Claim { origin: Origin { day: self.day, ..candidate.claim.origin }, ..candidate.claim };
         let offer = claim.shown.offer;
 
         let mut answer = Responded::default();
         let is_open = known.is_none() || profile.offer_facts().has_order(offer, order.hash);
-        if !claim.is_withheld() && is_open && !is_exported {
+        if !claim.is_withheld() && is_open && !is_unreported {
             let proposition = profile.offer_facts().proposition_for(candidate.outcome(0, at));
             let proposed = proposition.map(|proposition| proposition.shown.into());
             (claim.shown, claim.inherited) = claim.shown.linked(claim.inherited, proposed);
@@ -177,14 +176,17 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let follows_order = candidate.is_redemption();
-        let report = order.exported_purchase().or(order.leading_report())?;
-        let reported_at = report.at;
         let mut message = candidate.message;
         let value = if follows_order { order.balance().amount } else { message.amount };
-        if message.amount.is_none() {
-            message.amount = report.message.amount;
-            message.lacks_currency = report.message.lacks_currency;
-        }
+
+        // A repeat must keep nothing of a line, which can be corrected or removed.
+        let reported_at = if is_unreported {
+            order.repeated_purchase().map_or(self.now(), |purchase| purchase.at)
+        } else {
+            let report = order.leading_report()?;
+            message.take_missing_amount(&report.message);
+            report.at
+        };
 
         let occurrence = Occurrence {
             shown: claim.shown,
@@ -193,8 +195,11 @@ impl<L: StateReader> Draft<'_, L> {
             follows_order,
         };
         let own_feeds = Vec::from_iter(candidate.feeds.into_iter().filter(|feed| feed.trigger == Trigger::Itself));
-        let Plan { caps, mut kept_caps, feeds, .. } = self.current_plan(occurrence, &candidate.caps, &own_feeds);
+        let Plan { mut caps, mut kept_caps, feeds, .. } = self.current_plan(occurrence, &candidate.caps, &own_feeds);
         kept_caps.extend(candidate.kept_caps);
+        caps.retain(|planned| !is_unreported || planned.is_of_profile());
+        let ordered_at = if is_unreported { at } else { reported_at };
+        caps.retain(|planned| planned.counts_order_from(ordered_at, self.now()));
 
         let mut spend = Micros(0);
         if known.is_some() {
@@ -206,8 +211,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let fact = Fact { source: claim.origin.source.into(), at: reported_at, message, claim: Some(claim), feeds };
-        if is_exported {
-            order.add_to_export(fact);
+        if is_unreported {
+            order.add_repeat(fact);
         } else {
             order.add(fact);
         }
@@ -273,7 +278,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Lets a mention wait again. A redemption of the same offer keeps the conversion, but implies no impression.
     fn withdraw_mention(&mut self, id: &ProfileId, profile: &mut Profile, order: &mut OrderFacts, mention: Candidate) {
         let is_same = |claim: &Claim| claim.subject() == mention.claim.subject();
-        // An imported line always names its offer. Any other imported claim was accepted for an exported order.
+        // A line always names its offer, and so does its repeat. Any other claim was accepted.
         let is_own = |fact: &Fact| {
             let claim = fact.claim.filter(|claim| is_same(claim) && fact.message.refund.is_none());
             claim.is_some_and(|claim| fact.is_live() || claim.basis != Basis::Named)

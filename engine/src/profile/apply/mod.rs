@@ -15,6 +15,7 @@ mod orders;
 mod past;
 mod patch;
 pub mod redemptions;
+mod removed_lines;
 pub mod respond;
 pub mod retries;
 pub(super) mod take;

@@ -16,7 +16,9 @@ use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::fact_set::FactSet;
-use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, Order, OrderFacts, Source, Unit, UnitState};
+use crate::profile::ledger::facts::{
+    Basis, Candidate, Claim, Fact, Message, Order, OrderFacts, Source, Unit, UnitState,
+};
 use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
@@ -62,7 +64,7 @@ impl<L: StateReader> Draft<'_, L> {
         check_fit(&before, fact)?;
 
         let is_exported = before.is_counted_elsewhere(fact);
-        let source = if is_exported { Source::Import } else { fact.source };
+        let source = if is_exported { fact.source.min(Source::Import) } else { fact.source };
 
         after.promise = after.promise.or_else(|| order.promise.clone());
         after.forget_misfit(fact);
@@ -73,11 +75,10 @@ impl<L: StateReader> Draft<'_, L> {
             after.marked_at.get_or_insert(self.now());
         }
 
-        let converted = before.at_imported_rate(fact.clone());
         if is_exported {
-            after.add_to_export(converted);
+            after.add_repeat(fact.clone());
         } else {
-            after.add(converted);
+            after.add(before.at_imported_rate(fact.clone()));
         }
         after.units.extend(cost.units);
         cost.withheld.into_iter().for_each(|candidate| after.add_withheld(candidate));
@@ -86,7 +87,8 @@ impl<L: StateReader> Draft<'_, L> {
             check_imported_refunds(&after)?;
         }
 
-        let is_crowded = after.facts.iter().filter(|known| known.source == source).count() > FACTS_PER_ORDER;
+        let is_alike = |known: &&Fact| (known.source, known.message.repeats_import) == (source, is_exported);
+        let is_crowded = after.facts.iter().filter(is_alike).count() > FACTS_PER_ORDER;
         if is_crowded && after.facts.len() > before.facts.len() {
             return Err(OrderError::OrderFull);
         }
@@ -150,13 +152,14 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Accepts the candidates that the order's facts now support, and books the change.
-    fn store_order(
+    pub(super) fn store_order(
         &mut self,
         id: &ProfileId,
         profile: &mut Profile,
         (before, mut after): (OrderFacts, OrderFacts),
         mut spend: Vec<(Claim, Micros)>,
     ) -> Recorded {
+        after.review_repeats();
         spend.extend(self.accept_candidates(id, profile, &mut after, None));
         if after == before {
             return Recorded::default();
@@ -289,13 +292,22 @@ impl<L: StateReader> Draft<'_, L> {
         answer.repeat = known.live_claims().any(is_same) || is_repeat(profile, respond) && !has_sibling;
         claim.uncounted = respond.withheld.then_some(Uncounted::Holdout);
 
-        if known.exported_report(respond.outcome, self.trust.into()).is_some() {
+        if known.has_only_unreported_redemptions() {
+            answer.repeat = true;
+            claim.uncounted = Some(Uncounted::Repeat);
+            return Ok(Cost::default());
+        }
+        let exported = known.exported_report(respond.outcome, self.trust.into());
+        if let Some(exported) = exported.filter(|_| respond.outcome != REDEMPTION) {
             answer.repeat = known.claim_like(claim).is_some_and(is_same) || self.trust != Trust::Key;
             if answer.repeat || respond.withheld {
                 claim.uncounted.get_or_insert(Uncounted::Repeat);
                 return Ok(Cost::default());
             }
-            return Ok(self.charge_claim(profile, &known, (&respond.counts, &order.kept_caps), claim, answer));
+
+            let mut caps = respond.counts.clone();
+            caps.retain(|planned| planned.is_of_profile() && planned.counts_order_from(exported.at, self.now()));
+            return Ok(self.charge_claim(profile, &known, (&caps, &order.kept_caps), claim, answer));
         }
         if respond.withheld {
             let is_open = !order.names_ghost && !answer.repeat && respond.outcome != REDEMPTION;
@@ -340,10 +352,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         // An import may have counted the order in the profile's caps.
         let is_needed = |take: &&CapTake| take.count_on == event && order.units.iter().all(|unit| unit.cap != take.cap);
-        let mut needed: Vec<CapTake> = caps.iter().filter(is_needed).copied().collect();
-        if order.exported_report(claim.outcome, claim.origin.source.into()).is_some() {
-            needed.retain(|take| matches!(take.account, TakeAccount::Profile { .. }));
-        }
+        let needed: Vec<CapTake> = caps.iter().filter(is_needed).copied().collect();
 
         let (charge, taken) =
             self.use_cap_units(profile, &needed, (offer, claim.proposition, event), &mut Vec::new(), answer);
@@ -428,13 +437,11 @@ impl<L: StateReader> Draft<'_, L> {
             before.claim_like(claim).is_some() || before.waiting_claims().any(is_same)
         };
 
+        let message = Message { is_waiting_line: true, ..order.message.clone() };
         if order.is_refund() {
-            after.add(order.fact(Source::Server, at, record.claim, &record.feeds));
+            after.add(Fact { message, ..order.fact(Source::Server, at, record.claim, &record.feeds) });
         } else if let Some(claim) = record.claim.filter(|claim| !is_known(claim)) {
-            // The leader plans the caps and the metrics when the claim is accepted.
-            let message = order.message.clone();
-            let kept_caps = order.kept_caps.clone();
-            after.add_candidate(Candidate { claim, caps: Vec::new(), message, kept_caps, feeds: Vec::new(), until });
+            after.add_candidate(Candidate::unplanned(claim, message, until));
         }
 
         if (&after.facts, &after.candidates) == (&before.facts, &before.candidates) {
@@ -484,6 +491,7 @@ impl<L: StateReader> Draft<'_, L> {
                 self.count_for_uplift(id, profile.interactions.get_or_insert_default(), &after, report);
             }
 
+            after.review_repeats();
             let mut spend = self.accept_candidates(id, profile, &mut after, None);
             spend.extend(self.review_holdouts(id, profile, &mut after));
             if after != before[0] || incoming.contains(after.hash) {
@@ -501,8 +509,8 @@ impl<L: StateReader> Draft<'_, L> {
         let repeated = match versions {
             [own, other] if let Some(copy) = own.as_copy_of_redemption(other) => return copy.union(other),
             [own, other] if let Some(copy) = other.as_copy_of_redemption(own) => return own.union(&copy),
-            [own, other] if other.repeats(own) => Some(own.union_with_repeat(other)),
-            [own, other] if own.repeats(other) => Some(other.union_with_repeat(own)),
+            [own, other] if other.is_repeat_of(own) => Some(own.union_with_repeat(other)),
+            [own, other] if own.is_repeat_of(other) => Some(other.union_with_repeat(own)),
             _ => None,
         };
         let is_repeated = repeated.is_some();
@@ -533,6 +541,20 @@ impl<L: StateReader> Draft<'_, L> {
     pub(super) fn log_outcomes(&mut self, id: &ProfileId, records: Vec<LoggedOutcome>, flags: Responded) {
         for record in records {
             self.log(id, RecordBody::Outcome(Box::new(LoggedOutcome { flags, ..record })));
+        }
+    }
+}
+
+impl CapTake {
+    pub(super) fn is_of_profile(&self) -> bool {
+        matches!(self.account, TakeAccount::Profile { .. })
+    }
+
+    /// Returns false for a profile cap whose window has left the time `at` behind. A global cap counts a claim when it comes.
+    pub(super) fn counts_order_from(&self, at: Timestamp, now: Timestamp) -> bool {
+        match self.account {
+            TakeAccount::Profile { window, .. } => window.contains(at, now),
+            TakeAccount::Global { .. } => true,
         }
     }
 }
@@ -590,7 +612,7 @@ fn check_fit(order: &OrderFacts, fact: &Fact) -> Result<(), OrderError> {
 
 /// Refuses an imported refund in another currency than its order, whichever of the two lines comes first.
 fn check_imported_refunds(order: &OrderFacts) -> Result<(), OrderError> {
-    let refunds = order.facts.iter().filter(|fact| !fact.is_live() && fact.refund_id().is_some());
+    let refunds = order.facts.iter().filter(|fact| fact.is_line() && fact.refund_id().is_some());
     let mut errors = refunds.filter_map(|refund| order.balance().requested(refund).err());
     errors.find(|error| matches!(error, OrderError::OtherCurrency(_))).map_or(Ok(()), Err)
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::collections::SortDyn;
-use crate::keys::{CapKey, OfferKey, OutcomeKey};
-use crate::profile::apply::booking::Change;
+use crate::keys::{OfferKey, OutcomeKey};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::fact_quota::Write;
+use crate::profile::apply::removed_lines::Succession;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords, Total};
 use crate::profile::ledger::event_log::EventFact;
-use crate::profile::ledger::facts::{Basis, Claim, Fact, Source, Unit, UnitState};
+use crate::profile::ledger::facts::{OrderFacts, Source};
 use crate::profile::ledger::readings::{Export, Progress};
 use crate::profile::ledger::receipts::{Effects, Guess, Receipt, Receipts, Stored};
 use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile};
@@ -20,11 +20,13 @@ use crate::time::Timestamp;
 
 /// The caches that a command computes again once, after all of its records.
 #[derive(Default)]
-struct Stale {
+pub(super) struct Stale {
     /// The offers and times of the removed outcomes.
-    outcomes: Vec<(OfferKey, Timestamp)>,
+    pub(super) outcomes: Vec<(OfferKey, Timestamp)>,
     /// True if an impression or an outcome without an order was removed.
-    has_lost_contact: bool,
+    pub(super) has_lost_contact: bool,
+    /// The orders that have lost a line and have further reports, by hash.
+    pub(super) orders: BTreeMap<u64, Succession>,
     /// The greatest effect of a line on its export.
     progress: Progress,
 }
@@ -47,6 +49,9 @@ impl<L: StateReader> Draft<'_, L> {
 
         if stale.progress == Progress::Replacement {
             self.remove_replaced(&mut profile, &mut stale);
+        }
+        for succession in stale.orders.values() {
+            self.count_successors(&id, &mut profile, succession);
         }
         if stale.has_lost_contact {
             let offers = self.withdraw_mentions(&id, &mut profile);
@@ -224,7 +229,8 @@ impl<L: StateReader> Draft<'_, L> {
         // An order ages as a whole, so its refunds leave with its first report.
         let start = |effects: &Effects| {
             let Stored::Order(hash) = effects.stored else { return effects.at };
-            orders.get(hash).and_then(|order| Some(order.facts.first()?.at)).unwrap_or(effects.at)
+            let first = |order: OrderFacts| order.facts.into_iter().find(|fact| !fact.message.repeats_import);
+            orders.get(hash).and_then(first).map_or(effects.at, |fact| fact.at)
         };
         let is_replaced = |effects: &Effects| effects.export.is_some_and(|own| readings.replace(own, start(effects)));
 
@@ -238,6 +244,11 @@ impl<L: StateReader> Draft<'_, L> {
         // The searches for the stored records begin with the oldest.
         replaced.sort_dyn_by_key(|(_, receipt)| receipt.effects.as_ref().map(|effects| effects.at));
         for (digest, receipt) in &replaced {
+            if let Some(effects @ Effects { stored: Stored::Order(hash), export: Some(export), .. }) = &receipt.effects
+                && readings.summarize(*export, start(effects))
+            {
+                self.summarize_repeats(profile.interactions.get_or_insert_default(), *hash);
+            }
             if !self.undo(profile, *digest, receipt, stale) {
                 profile.receipts_mut().insert(*digest, receipt);
             }
@@ -319,57 +330,6 @@ impl<L: StateReader> Draft<'_, L> {
         for feed in feeds.iter().filter(|feed| feed.window.contains(at, now)) {
             self.has_stale_extremes |= history.metrics.retract(feed, at);
         }
-        true
-    }
-
-    /// Removes an imported fact from its order, with its units of `caps`. Returns false if the order has expired.
-    fn undo_fact(
-        &mut self,
-        history: &mut InteractionHistory,
-        (hash, digest): (u64, u64),
-        caps: &[CapKey],
-        stale: &mut Stale,
-    ) -> bool {
-        let Some(before) = history.orders.get(hash) else { return history.is_erased_order(hash) };
-        // An exported refund that waited is live, and stays once reports can have counted it.
-        let waits = |fact: &Fact| fact.refund_id().is_some() && !fact.is_of_code() && before.received_at.is_none();
-        let is_removable = |fact: &Fact| !fact.is_live() || waits(fact);
-        let is_meant = |fact: &Fact| is_removable(fact) && fact.message.variant == digest;
-        let mut after = before.clone();
-        after.facts.retain(|fact| !is_meant(fact));
-        after.candidates.retain(|waiting| waiting.message.variant != digest);
-        after.provisional.retain(|accepted| accepted.message.variant != digest);
-
-        let mut freed = [Vec::new()];
-        if let Some(&Fact { at, claim: Some(claim), ref message, .. }) =
-            before.reports().find(|report| is_meant(report))
-        {
-            // Another report of the same outcome has shared the units, and now needs them at its own time.
-            let is_same = |other: Claim| other.subject() == claim.subject() && !other.is_withheld();
-            let heirs = after.reports().filter(|report| report.claim.is_some_and(is_same));
-            let heir = heirs.min_by_key(|report| report.message.redeemer != message.redeemer).map(|report| report.at);
-            let is_own = |unit: &mut Unit| match claim.basis {
-                Basis::Named => caps.contains(&unit.cap) && (heir.is_none() || unit.at == at),
-                // A claim that has waited took its units later than its import.
-                Basis::Redemption(_) | Basis::Mention => unit.offer == claim.shown.offer,
-            };
-            let units: Vec<Unit> = after.units.extract_if(.., is_own).collect();
-
-            for unit in units {
-                after.units.extend(heir.map(|at| Unit { at, state: UnitState::Idle, ..unit }));
-                freed[0].extend((unit.state == UnitState::Taken).then_some(unit));
-            }
-            if heir.is_none() {
-                history.pass_on(&mut freed);
-            }
-            stale.outcomes.push((claim.shown.offer, at));
-            stale.has_lost_contact |= before.id.is_empty();
-        }
-        for unit in &freed[0] {
-            self.return_unit(history, unit.cap, unit.account, unit.at);
-        }
-
-        self.book(history, vec![Change { before: vec![before], after, spend: Vec::new() }]);
         true
     }
 }

@@ -64,7 +64,8 @@ impl<L: StateReader> Draft<'_, L> {
             .ok_or_else(|| Refusal::Malformed("a redemption needs an order; send its orderId".to_owned()))?;
         let id = ProfileId { tenant: respond.tenant.clone(), customer: respond.customer.clone() };
         let mut profile = self.open_active(&id)?;
-        if !order.is_refund() {
+        let is_repeat = profile.order(order.hash).is_some_and(|known| known.has_only_unreported_redemptions());
+        if !order.is_refund() && !is_repeat {
             self.end_hold(&mut profile, respond.offer, None);
         }
 

@@ -21,7 +21,7 @@ use crate::profile::command::planning::{Occurrence, counted_event};
 use crate::profile::command::{CountEvent, Counted};
 use crate::profile::ledger::contribution::{Contribution, contribution};
 use crate::profile::ledger::event_log::EventBody;
-use crate::profile::ledger::facts::{Fact, OrderFacts, Source};
+use crate::profile::ledger::facts::{Claim, Fact, OrderFacts, Source, UnitState};
 use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::records::Dimensions;
 use crate::profile::state::backfill::Backfill;
@@ -167,8 +167,8 @@ struct Exported<'a> {
     occurrences: BTreeMap<SeriesKey, Vec<Listed>>,
     /// The numbers that no tally has settled, other than those of orders. A receipt outlasts its record.
     unsettled: BTreeMap<SeriesKey, Vec<Micros>>,
-    /// The number of lines of each order.
-    lines: BTreeMap<u64, usize>,
+    /// Each order as an import will store it, with the units that it has here.
+    orders: BTreeMap<u64, OrderFacts>,
     found: Reconciliation,
 }
 
@@ -182,7 +182,7 @@ impl<'a> Exported<'a> {
             outcomes: BTreeMap::new(),
             occurrences: BTreeMap::new(),
             unsettled: BTreeMap::new(),
-            lines: BTreeMap::new(),
+            orders: BTreeMap::new(),
             found: Reconciliation::default(),
         };
 
@@ -260,7 +260,7 @@ impl<'a> Exported<'a> {
     fn add_order(&mut self, order: &OrderFacts) {
         let now = self.at.now;
         let is_recent = |(feed, at): &(Feed, Timestamp)| feed.window.contains(*at, now);
-        let Contribution { mut metrics, outcomes, .. } = contribution(order);
+        let mut metrics = contribution(order).metrics;
         metrics.retain(is_recent);
 
         let mut imported = OrderFacts { facts: order.for_export(), ..order.clone() };
@@ -269,11 +269,11 @@ impl<'a> Exported<'a> {
             let counted = if fact.is_of_code() { &[][..] } else { &metrics };
             self.import_fact(RecordId::Order(order.hash, line), fact, counted);
         }
-        let mut derived = contribution(&imported).metrics;
+        let Contribution { metrics: mut derived, outcomes, .. } = contribution(&imported);
         derived.retain(is_recent);
 
         let record = RecordId::Order(order.hash, 0);
-        self.lines.insert(order.hash, imported.facts.len());
+        self.orders.insert(order.hash, imported);
         let differing = BTreeSet::from_iter(
             derived
                 .iter()
@@ -310,6 +310,7 @@ impl<'a> Exported<'a> {
         }
 
         fact.source = Source::Import;
+        fact.message.repeats_import = false;
         fact.feeds = feeds;
     }
 
@@ -347,10 +348,14 @@ impl<'a> Exported<'a> {
                 && cap.placement.is_none_or(|only| only == outcome.placement)
                 && !outcome.withheld
                 && !(outcome.refunded && cap.return_on_refund)
-                && (window.contains(outcome.at, now) || present.contains(outcome.at, now))
+        };
+        let is_recent = |at| window.contains(at, now) || present.contains(at, now);
+        let time_of = |&(outcome, record): &(OutcomeRecord, RecordId)| match record {
+            RecordId::Order(hash, _) => Some((self.orders[&hash].time_in_cap(&outcome, cap.cap, is_recent)?, record)),
+            _ => is_recent(outcome.at).then_some((outcome.at, record)),
         };
         let listed = self.outcomes.get(&offer).into_iter().flatten().filter(is_counted);
-        let mut listed = Vec::from_iter(listed.map(|(outcome, record)| (outcome.at, *record)));
+        let mut listed = Vec::from_iter(listed.filter_map(time_of));
         listed.sort_dyn_by_key(|listed| *listed);
 
         let mut in_period = Vec::from_iter(listed.iter().map(|(_, record)| *record));
@@ -395,7 +400,9 @@ impl<'a> Exported<'a> {
     /// Changes the exemptions of a record, or of all lines of its order.
     fn exempt(&mut self, record: RecordId, change: impl Fn(&mut Exemptions)) {
         let records = match record {
-            RecordId::Order(hash, _) => Vec::from_iter((0..self.lines[&hash]).map(|line| RecordId::Order(hash, line))),
+            RecordId::Order(hash, _) => {
+                Vec::from_iter((0..self.orders[&hash].facts.len()).map(|line| RecordId::Order(hash, line)))
+            }
             RecordId::Impression(_) | RecordId::Outcome(_) | RecordId::Event(_) | RecordId::Summary(_) => vec![record],
         };
         records.into_iter().for_each(|record| change(self.found.exemptions.entry(record).or_default()));
@@ -454,6 +461,29 @@ impl<'a> Exported<'a> {
                 Vec::from_iter(remainder(total, &numbers, unsettled).map(|tally| (self.start_of(window), tally)))
             }
         }
+    }
+}
+
+impl OrderFacts {
+    /// Returns the time at which `cap` counts an outcome of this order; `None` if none of its lines is recent enough for that.
+    /// The unit can have a slightly different time than the lines. It must stay with them, so that a refund returns it.
+    fn time_in_cap(
+        &self,
+        outcome: &OutcomeRecord,
+        cap: CapKey,
+        is_recent: impl Fn(Timestamp) -> bool,
+    ) -> Option<Timestamp> {
+        let own = Some(outcome.at).filter(|at| is_recent(*at));
+        if self.has_several_redemptions() {
+            return own;
+        }
+
+        let is_same = |claim: Claim| claim.subject() == (outcome.offer, outcome.outcome) && !claim.is_withheld();
+        let mut times = self.reports().filter(|report| report.claim.is_some_and(is_same)).map(|report| report.at);
+        let of_line = own.or_else(|| times.find(|at| is_recent(*at)))?;
+
+        let unit = self.units.iter().find(|unit| unit.cap == cap && unit.state == UnitState::Taken);
+        Some(unit.map(|unit| unit.at).filter(|at| is_recent(*at)).unwrap_or(of_line))
     }
 }
 

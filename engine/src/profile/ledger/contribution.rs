@@ -124,7 +124,7 @@ pub(crate) struct Deduction<'a> {
 impl OrderFacts {
     /// Returns the order's amount and refunds, from all of its facts.
     pub fn balance(&self) -> Balance<'_> {
-        Balance::of(self.facts.iter())
+        Balance::of(self.facts.iter().filter(|fact| !self.hides(fact)))
     }
 
     /// Removes an earlier version of `refund` that has turned out not to fit the order, so that its sender can correct it.
@@ -140,8 +140,8 @@ impl OrderFacts {
 
     /// Gives a live report the converted value of the imported one that it repeats, so that a new rate does not change the order.
     pub(crate) fn at_imported_rate(&self, mut report: Fact) -> Fact {
-        let Some(sent) = report.message.amount.filter(|_| report.is_live()) else { return report };
-        let mut imported = self.reports().filter(|known| !known.is_live()).filter_map(|known| known.message.amount);
+        let Some(sent) = report.message.amount.filter(|_| !report.is_line()) else { return report };
+        let mut imported = self.reports().filter(|known| known.is_line()).filter_map(|known| known.message.amount);
         if let Some(known) = imported.find(|known| (known.original, known.currency) == (sent.original, sent.currency)) {
             report.message.amount = Some(known);
             report.feeds.iter_mut().filter(|feed| feed.is_value).for_each(|feed| feed.number = known.value);
@@ -154,7 +154,10 @@ impl OrderFacts {
         if self.is_redemption() && self.reports().next().is_some() {
             return self.redemptions().iter().flat_map(|facts| redemption_for_export(facts)).collect();
         }
+        self.with_repeats_applied().purchase_for_export()
+    }
 
+    fn purchase_for_export(&self) -> Vec<Fact> {
         let balance = self.balance();
         let is_outranked = |fact: &Fact| {
             let mut better = self.facts.iter().filter(|other| other.source > fact.source);
@@ -171,14 +174,23 @@ impl OrderFacts {
             fact.refund_id().is_some() && (balance.rejects(fact) || fact.source.is_page() && balance.reports.is_empty())
         };
 
+        // A live report may lack a property by which a metric has selected the line.
+        let has_own_series = |fact: &Fact| {
+            let better = self.reports().filter(|other| other.source > fact.source).flat_map(|other| &other.feeds);
+            let series = Vec::from_iter(better.map(Feed::series));
+            let is_counted = fact.is_line() && fact.refund_id().is_none() && !balance.is_overruled(fact);
+            is_counted && fact.feeds.iter().any(|feed| !series.contains(&feed.series()))
+        };
+
         let mut facts = self.facts.clone();
-        facts.retain(|fact| !is_outranked(fact) && !is_ignored(fact) && !fact.message.is_copy);
+        facts
+            .retain(|fact| (!is_outranked(fact) || has_own_series(fact)) && !is_ignored(fact) && !fact.message.is_copy);
         facts.iter_mut().for_each(|fact| fact.message.reported_by = self.reporter_of(fact));
 
         // The conversion of a redemption is worth whatever its order is.
         let is_of_code = |claim: Claim| matches!(claim.basis, Basis::Redemption(_));
         for fact in facts.iter_mut().filter(|fact| fact.claim.is_some_and(is_of_code)) {
-            fact.message.amount = fact.message.amount.or(balance.amount);
+            fact.message.amount = balance.amount.or(fact.message.amount);
         }
 
         let total = balance.amount.unwrap_or_default();
@@ -217,7 +229,7 @@ pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
         return counts;
     }
     if !order.is_redemption() {
-        counts.add_purchase(order.facts.iter(), &order.experiments, order.origin);
+        counts.add_purchase(order.with_repeats_applied().facts.iter(), &order.experiments, order.origin);
         if order.has_earned_elsewhere {
             counts.lines.iter_mut().for_each(|line| line.revenue = Micros(0));
             counts.reactions.iter_mut().for_each(|(_, reaction)| reaction.value = Micros(0));
@@ -298,7 +310,7 @@ fn trusted_amount<'a>(reports: impl Iterator<Item = &'a Fact>) -> Option<Amount>
     let mut trusted = most_trusted(reports.filter(|report| report.message.amount.is_some()).collect());
 
     // The first amount sets the currency, which a page must not choose for a server, nor a default for a given one.
-    trusted.sort_dyn_by_key(|report| (report.source.is_page(), report.message.lacks_currency));
+    trusted.sort_dyn_by_key(|of| (of.source.is_page(), of.message.lacks_currency, of.message.repeats_import));
     largest(trusted.iter().filter_map(|report| report.message.amount)).filter(|amount| amount.original.0 > 0)
 }
 

@@ -1,6 +1,6 @@
 //! Orders that another system's reports have counted (docs/adr/0083).
 //!
-//! Such an order is *exported*. Whatever arrives for it later is stored as an imported fact, which only the profile counts.
+//! Such an order is *exported*. Whatever arrives for it later is stored as a repeat (`repeats.rs`), which only the profile counts.
 //!
 //! Law "Once across a move": an order is in the reports and budgets of the system that has heard of it first.
 
@@ -13,28 +13,19 @@ use crate::profile::ledger::facts::{Candidate, Claim, Fact, Message, OrderFacts,
 use crate::time::Timestamp;
 
 impl Fact {
-    /// Returns the source for which any reports have counted this report; `None` for other imported history.
+    /// Returns the source from which this or another system has heard the report live; `None` for other imported history.
     fn counted_source(&self) -> Option<Source> {
-        if self.is_live() { Some(self.source) } else { self.message.reported_by }
+        if self.is_line() { self.message.reported_by } else { Some(self.sender()) }
     }
 
     /// Returns the outcome type of the report; `None` for an event that is no purchase.
-    fn outcome(&self) -> Option<OutcomeKey> {
+    pub(super) fn outcome(&self) -> Option<OutcomeKey> {
         self.is_outcome().then(|| self.claim.map_or(CONVERSION, |claim| claim.outcome))
     }
 
     /// Returns true if both are outcomes or events of one type.
-    fn is_of_same_kind(&self, other: &Fact) -> bool {
+    pub(super) fn is_of_same_kind(&self, other: &Fact) -> bool {
         self.outcome() == other.outcome() && (self.is_outcome() || self.way() == other.way())
-    }
-
-    /// Returns true if the two would be one fact, had they come from one source.
-    fn is_same_report(&self, other: &Fact) -> bool {
-        let is_withheld = |of: &Fact| of.claim.map(|claim| claim.is_withheld());
-        let details = |of: &Fact| (of.message.offer, of.message.channel, of.message.properties.clone());
-        self.way() == other.way()
-            && is_withheld(self) == is_withheld(other)
-            && (self.claim.is_some() || details(self) == details(other))
     }
 }
 
@@ -61,7 +52,7 @@ impl OrderFacts {
 
     /// Returns the time before which a contact can have led to the order; `None` until its purchase is known.
     pub(crate) fn arrived_at(&self) -> Option<Timestamp> {
-        self.exported_purchase().map(|purchase| purchase.at).or(self.received_at)
+        self.unreported_purchase().map(|purchase| purchase.at).or(self.received_at)
     }
 
     /// Returns true if another system has counted a server's outcome of the order with its revenue.
@@ -109,7 +100,8 @@ impl OrderFacts {
 
     /// Returns a claim of any source on the same offer and outcome. One that counts comes before a withheld one.
     pub(crate) fn claim_like(&self, claim: &Claim) -> Option<Claim> {
-        let known = self.reports().filter_map(|report| report.claim);
+        let counting = self.reports().filter(|report| !self.hides(report));
+        let known = counting.filter_map(|report| report.claim);
         known.filter(|known| known.subject() == claim.subject()).min_by_key(Claim::is_withheld)
     }
 
@@ -135,50 +127,21 @@ impl OrderFacts {
         let is_unreported_here = self.received_at.is_none() || self.exported_purchase().is_some();
         match (fact.refund_id(), fact.outcome()) {
             _ if !fact.is_live() => false,
+            (refund, _) if fact.is_of_code() => refund.is_none() && self.has_only_unreported_redemptions(),
             (Some(id), _) => is_unreported_here && self.reports().any(is_marked) && is_imported(id),
             (None, Some(outcome)) => self.exported_report(outcome, fact.source).is_some(),
             (None, None) => self.reports().any(|known| is_marked(known) && known.is_of_same_kind(fact)),
         }
     }
 
-    /// Keeps what such a fact adds, such as a larger amount or a further offer. A page's adds nothing, because every
-    /// import outranks it.
-    pub(crate) fn add_to_export(&mut self, mut fact: Fact) {
-        if fact.source.is_page() || fact.refund_id().is_some() {
-            return;
-        }
-
-        // An earlier repeat already includes the imported report.
-        let variant = fact.message.variant;
-        let same = self.reports().filter(|known| !known.is_live() && known.is_same_report(&fact));
-        if let Some(known) = same.max_by_key(|known| known.message.variant == variant) {
-            // The export has decided which metrics count the report.
-            fact.feeds.retain(|feed| known.feeds.iter().any(|own| own.series() == feed.series()));
-
-            let mut united = known.clone();
-            united.absorb(fact);
-            if united == *known {
-                return;
-            }
-            fact = united;
-        } else if let Some(exported) = fact.outcome().and_then(|outcome| self.exported_report(outcome, fact.source)) {
-            fact.at = exported.at;
-        }
-
-        fact.source = Source::Import;
-        fact.message.variant = variant;
-        fact.message.reported_by = Some(Source::Server);
-        self.add(fact);
-    }
-
     /// Returns true if this order came live after `exported`, another profile's version of it, had been imported.
     /// One that came earlier stays in the reports, because a shop may write to both systems before it switches.
-    pub(crate) fn repeats(&self, exported: &OrderFacts) -> bool {
+    pub(crate) fn is_repeat_of(&self, exported: &OrderFacts) -> bool {
         let mut outcomes = self.reports().filter(|report| report.is_live() && report.is_outcome());
         exported.was_imported_before(self.received_at) && outcomes.all(|report| exported.is_counted_elsewhere(report))
     }
 
-    /// Returns the union with an order that [repeats](OrderFacts::repeats) this one, as if it had come after the merge.
+    /// Returns the union with an order that [repeats](OrderFacts::is_repeat_of) this one, as if it had come after the merge.
     pub(crate) fn union_with_repeat(&self, repeat: &OrderFacts) -> OrderFacts {
         let (repeated, facts): (Vec<_>, _) =
             repeat.facts.iter().cloned().partition(|fact| self.is_counted_elsewhere(fact));
@@ -193,7 +156,7 @@ impl OrderFacts {
         };
 
         let mut union = self.union(&rest);
-        repeated.into_iter().for_each(|fact| union.add_to_export(fact));
+        repeated.into_iter().for_each(|fact| union.add_repeat(fact));
         union
     }
 }

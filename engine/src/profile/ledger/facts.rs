@@ -1,6 +1,7 @@
 //! The facts of one order: its reports and refunds, each with an identity, a time and a source.
 
 use std::collections::BTreeSet;
+use std::mem::discriminant;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
@@ -128,6 +129,10 @@ pub struct Message {
     pub is_copy: bool,
     /// For an imported report: the source for which the reports of the exporting system have counted it.
     pub reported_by: Option<Source>,
+    /// True for a live call about something that was imported before. Only the profile counts it.
+    pub repeats_import: bool,
+    /// True for a refund or a claim that was waiting at the time of its export, unless a live call has made it too.
+    pub is_waiting_line: bool,
 }
 
 /// The origin of a fact, in rising order of trust.
@@ -137,7 +142,7 @@ pub enum Source {
     Anonymous,
     /// A web page with a customer token.
     Token,
-    /// A line of a history. Budgets, reports and experiments do not see it.
+    /// A line of a history, or a server's repeat of one. Budgets, reports and experiments do not see it.
     Import,
     /// A call with an API key.
     Server,
@@ -276,6 +281,16 @@ impl Source {
     }
 }
 
+impl Message {
+    /// Takes the amount of `purchase`, unless the message has its own.
+    pub(crate) fn take_missing_amount(&mut self, purchase: &Message) {
+        if self.amount.is_none() {
+            self.amount = purchase.amount;
+            self.lacks_currency = purchase.lacks_currency;
+        }
+    }
+}
+
 impl Order {
     /// Returns true if the command is a refund.
     pub fn is_refund(&self) -> bool {
@@ -305,6 +320,11 @@ impl Candidate {
             feeds: respond.metrics.feeds.clone(),
             until: respond.answerable_until.unwrap_or_default(),
         }
+    }
+
+    /// Returns a claim without caps and metrics. The leader plans those when the claim is accepted.
+    pub(crate) fn unplanned(claim: Claim, message: Message, until: Timestamp) -> Self {
+        Candidate { claim, caps: Vec::new(), message, kept_caps: Vec::new(), feeds: Vec::new(), until }
     }
 
     /// Returns true if the claim is that of a redemption.
@@ -365,8 +385,9 @@ impl Fact {
         EventBody { name, offer, category, channel, amount, properties }
     }
 
+    /// Returns true if reports, budgets and experiments see the fact.
     pub(crate) fn is_live(&self) -> bool {
-        self.source != Source::Import
+        self.source != Source::Import && !self.message.repeats_import
     }
 
     /// Returns true for an outcome or a purchase event. Other events, such as Checkout Started, only mention their order.
@@ -388,8 +409,10 @@ impl Fact {
     fn identity(&self) -> impl PartialEq {
         let report = (self.way(), self.message.variant, self.claim.is_some_and(|claim| claim.is_withheld()));
         // An imported redemption is known by its line, which can come again after a merge.
-        let redeemer = (self.is_live() || self.message.refund.is_some()).then_some(self.message.redeemer);
-        (self.source, redeemer, self.refund_id().ok_or(report))
+        let redeemer = (!self.is_line() || self.message.refund.is_some()).then_some(self.message.redeemer);
+        // The accepted claims among repeats can wait again, one by one.
+        let repeat = self.message.repeats_import.then(|| self.claim.map(|claim| discriminant(&claim.basis)));
+        (self.source, repeat, redeemer, self.refund_id().ok_or(report))
     }
 
     /// Returns true for the redemption of a code, or its refund.
@@ -456,7 +479,7 @@ impl OrderFacts {
         self.facts.iter().filter(|fact| fact.message.refund.is_none())
     }
 
-    /// Returns the claims of the reports that were not imported.
+    /// Returns the claims of the live reports.
     pub(crate) fn live_claims(&self) -> impl Iterator<Item = Claim> {
         self.reports().filter(|report| report.is_live()).filter_map(|report| report.claim)
     }
@@ -508,20 +531,22 @@ impl OrderFacts {
 
     /// Returns the facts of each redemption: what any source has reported of one redeemer, with its refunds. O(facts²).
     pub(super) fn redemptions(&self) -> Vec<Vec<&Fact>> {
-        let redeemers = BTreeSet::from_iter(self.reports().map(|report| report.message.redeemer));
+        let facts = Vec::from_iter(self.facts.iter().filter(|fact| !self.hides(fact)));
+        let reports = || facts.iter().copied().filter(|fact| fact.refund_id().is_none());
+        let redeemers = BTreeSet::from_iter(reports().map(|report| report.message.redeemer));
         let undoes = |refund: &Fact, report: &Fact| match (refund.is_live(), report.is_live()) {
             (true, true) => false,
             // A corrected line can have another id of the customer.
-            (true, false) => refund.message.variant == report.message.variant,
+            (true, false) => report.is_line() && refund.message.variant == report.message.variant,
             // A file can have the refund under another id than the redemption.
             (false, _) if redeemers.contains(&refund.message.redeemer) => false,
             (false, is_live) => !is_live || !self.was_imported_before(Some(report.at)),
         };
 
         let facts_of = |&redeemer: &u32| {
-            let reports = Vec::from_iter(self.reports().filter(|report| report.message.redeemer == redeemer));
+            let reports = Vec::from_iter(reports().filter(|report| report.message.redeemer == redeemer));
             let is_refund = |fact: &Fact| fact.refund_id().is_some() && reports.iter().any(|own| undoes(fact, own));
-            self.facts.iter().filter(|fact| fact.message.redeemer == redeemer || is_refund(fact)).collect()
+            facts.iter().copied().filter(|fact| fact.message.redeemer == redeemer || is_refund(fact)).collect()
         };
         redeemers.iter().map(facts_of).collect()
     }
@@ -564,6 +589,7 @@ impl OrderFacts {
         match self.candidates.iter_mut().find(|known| identity(known) == identity(&candidate)) {
             Some(known) => {
                 candidate.claim.basis = candidate.claim.basis.min(known.claim.basis);
+                candidate.message.is_waiting_line &= known.message.is_waiting_line;
                 *known = candidate;
             }
             None => self.candidates.push(candidate),
@@ -604,16 +630,17 @@ impl OrderFacts {
         }
     }
 
-    /// Stores a fact. An imported fact replaces its earlier version. A live fact keeps its earliest time.
+    /// Stores a fact. A line replaces its earlier version. Any other fact keeps its earliest time.
     fn insert(&mut self, mut fact: Fact) {
         let place = self.facts.iter().position(|known| known.identity() == fact.identity());
         match place.map(|place| &mut self.facts[place]) {
             None => self.facts.push(fact),
-            Some(known) if !fact.is_live() => *known = fact,
+            Some(known) if fact.is_line() => *known = fact,
             Some(known) => {
                 if fact.at < known.at {
                     std::mem::swap(known, &mut fact);
                 }
+                known.message.is_waiting_line &= fact.message.is_waiting_line;
                 if fact.message.refund.is_none() {
                     known.absorb(fact);
                 }

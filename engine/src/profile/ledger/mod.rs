@@ -16,3 +16,4 @@ pub mod offer_facts;
 pub mod readings;
 pub mod receipts;
 mod refunds;
+mod repeats;

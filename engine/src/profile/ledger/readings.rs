@@ -107,8 +107,17 @@ impl Readings {
 
     /// Returns true if a later reading is known to have all that remains of this export's records of the time `at`.
     pub(crate) fn replace(&self, export: Export, at: Timestamp) -> bool {
-        let mut later = self.0.iter().filter(|known| known.source == export.source && export.at < known.at);
-        later.any(|later| {
+        self.replacing(export, at).next().is_some()
+    }
+
+    /// Returns true if the summaries of a later reading count this export's records of the time `at`.
+    pub(crate) fn summarize(&self, export: Export, at: Timestamp) -> bool {
+        self.replacing(export, at).any(|later| at < later.since)
+    }
+
+    fn replacing(&self, export: Export, at: Timestamp) -> impl Iterator<Item = &Reading> {
+        let later = self.0.iter().filter(move |known| known.source == export.source && export.at < known.at);
+        later.filter(move |later| {
             let covering = if at < later.since { Export::SUMMARIES } else { export.kind };
             later.is_complete || later.kinds.contains(&covering)
         })

@@ -315,7 +315,7 @@ fn order(order: &OrderFacts) -> document::Order {
     let balance = order.balance();
     let report = |fact: &Fact| document::Report {
         name: fact.message.name.clone(),
-        source: fact.source.as_str(),
+        source: fact.sender().as_str(),
         at: iso(fact.at),
         amount: fact.message.amount.map(|amount| money(amount.original)),
         properties: Properties(fact.message.properties.clone()),
