@@ -4703,6 +4703,7 @@ class ListedRecord(TypedDict):
     exportPosition: str
     exportedAt: str
     exportedBy: str
+    followsOrder: NotRequired[bool]
     id: NotRequired[str | None]
     impliedUntil: NotRequired[str | None]
     offerId: NotRequired[str | None]

@@ -5323,6 +5323,7 @@ export interface components {
             exportPosition: string;
             exportedAt: string;
             exportedBy: string;
+            followsOrder?: boolean;
             id?: string | null;
             impliedUntil?: string | null;
             offerId?: string | null;

@@ -133,6 +133,9 @@ struct ListedRecord<'a> {
     /// For an impression that an outcome has implied: the time until which a view replaces it.
     #[serde(skip_serializing_if = "Option::is_none")]
     implied_until: Option<String>,
+    /// True for the conversion of a redemption, whose value rises with that of its order.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    follows_order: bool,
     /// `contact` or `order`: the fact without which this conversion or refund does not count.
     #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<&'static str>,
@@ -228,7 +231,8 @@ fn records<'a>(
         for (number, fact) in facts {
             let waits_for = order.awaits_order(&fact).then_some("order");
             let redeemer = has_several.then_some(fact.message.redeemer);
-            let line = ListedRecord { waits_for, redeemer, ..line_of(catalog, fact, number) };
+            let follows_order = fact.follows_order();
+            let line = ListedRecord { waits_for, redeemer, follows_order, ..line_of(catalog, fact, number) };
             let line = match order.id.is_empty() {
                 true => ListedRecord { id: Some(format!("{:016x}", order.hash)), ..line },
                 false => ListedRecord { order_id: Some(order.id.clone()), ..line },

@@ -52,6 +52,8 @@ record! {
         pub reported_by: Option<Name> => "reportedBy" = None,
         /// Set by an export of profiles, on an impression that an outcome has implied. A view replaces it until this time.
         pub implied_until: Option<Name> => "impliedUntil" = None,
+        /// Set by an export of profiles, on the conversion of a redemption. Its value rises with that of its order.
+        pub follows_order: bool => "followsOrder" = false,
         /// Set by an export of profiles, on a conversion or a refund that does not count yet: `contact` or `order`.
         pub waits_for: Option<Name> => "waitsFor" = None,
         /// Set by an export of profiles, on a redemption and its refund: a hash that tells the redemptions of merged ids apart.

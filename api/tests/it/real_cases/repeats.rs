@@ -112,6 +112,10 @@ async fn each_kind_of_repeat_outlasts_its_line() {
         check(&steps, &steps, false).await;
         check(&steps, &steps[steps.len() - 1..], true).await;
     }
+
+    let [order, redemption] = [Call::NamedOrder, Call::Redemption].map(|call| Step { customer: "lead", ..step(call) });
+    check(&[step(Call::NamedOrder)], &[order, redemption, step(Call::Merge)], false).await;
+    check(&[step(Call::NamedOrder)], &[redemption, order, step(Call::Merge)], false).await;
 }
 
 fn order_line(value: i32) -> Value {
@@ -327,19 +331,29 @@ async fn lines_and_their_live_reports_count_the_same_after_a_move_and_a_refund()
     let live = |call, offer| Ok(Step { call, customer: "ann", offer, total: 10 });
     let line = |changes| Err(with(order_line(8), changes));
     let marked = || line(json!({}));
+    let marked_in_full = || line(json!({"value": 10}));
+    let as_lead = |call, offer| Ok(Step { call, customer: "lead", offer, total: 10 });
     let plain_at = |at| line(json!({"reportedBy": null, "timestamp": at}));
     let event = json!({"reportedBy": null, "outcome": null, "type": "Order Completed", "timestamp": "2026-05-01"});
 
-    let histories: [Vec<Input>; 7] = [
+    let histories: [Vec<Input>; 11] = [
         vec![plain_at("2026-05-01"), live(Call::NamedOrder, "bike")],
         vec![plain_at("2026-06-01T09:00:00Z"), live(Call::NamedOrder, "bike")],
         vec![marked(), live(Call::Redemption, "kit"), live(Call::NamedOrder, "bike")],
-        vec![marked(), live(Call::NamedOrder, "kit")],
+        vec![marked_in_full(), live(Call::NamedOrder, "kit")],
+        vec![marked_in_full(), as_lead(Call::NamedOrder, "kit"), live(Call::Merge, "kit")],
+        vec![marked(), live(Call::Redemption, "kit")],
+        vec![plain_at("2026-05-01"), live(Call::PlainOrder, "bike")],
+        vec![line(event.clone()), live(Call::NamedOrder, "bike")],
         vec![line(event), live(Call::PlainOrder, "bike")],
         vec![live(Call::PlainOrder, "bike"), live(Call::Redemption, "bike")],
         vec![marked(), live(Call::NamedOrder, "bike"), line(json!({"deleted": true}))],
     ];
-    for (inputs, hours) in histories.iter().flat_map(|inputs| [(inputs, 1), (inputs, 20)]) {
+
+    // The offer of this order is named only after the move, so a daily cap counts it only on the day of the order.
+    let written_to_both = vec![live(Call::PlainOrder, "bike"), marked()];
+    let cases = histories.iter().flat_map(|inputs| [(inputs, 1), (inputs, 20)]);
+    for (inputs, hours) in cases.chain([(&written_to_both, 1)]) {
         let shops = [open().await, open().await];
         let [old, new] = &shops;
         let by_offer = json!({"name": "bought", "events": ["Order Completed"], "groupBy": ["offer"]});
@@ -356,11 +370,12 @@ async fn lines_and_their_live_reports_count_the_same_after_a_move_and_a_refund()
         new.import(json!({"history": export(old).await})).await;
         assert_eq!(order_counts(new).await, order_counts(old).await, "{inputs:?}, {hours} hours apart");
 
-        let lower = json!({"customerId": "ann", "type": "Order Completed", "orderId": "10", "value": 9});
+        let purchase = json!({"customerId": "ann", "type": "Order Completed", "orderId": "10", "value": 9});
         let refund = |value| json!({"customerId": "ann", "type": "refund", "orderId": "10", "value": value});
-        for event in [lower, refund(-3), refund(-7)] {
+        let named = json!({"customerId": "ann", "offerId": "bike", "outcome": "conversion", "orderId": "10", "conversionValue": 10});
+        for event in [purchase, named, refund(-3), refund(-7)] {
             for shop in &shops {
-                shop.report("events", event.clone()).await;
+                shop.report(if event["type"].is_null() { "respond" } else { "events" }, event.clone()).await;
             }
             assert_eq!(order_counts(new).await, order_counts(old).await, "{inputs:?}, {hours} hours apart, {event}");
         }
@@ -378,4 +393,23 @@ async fn an_order_that_comes_again_after_the_removal_of_its_line_has_the_larger_
     shop.report("respond", order(80)).await;
     let report = shop.get("reports").await["items"][0].take();
     assert_eq!([&report["conversions"], &report["revenue"], &spent(&shop).await], [1, 120, 120]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_further_offer_of_an_exported_order_needs_its_value_and_has_its_time_while_the_line_stays() {
+    let shop = open().await;
+    let history = [order_line(10)];
+    shop.import(json!({"history": history})).await;
+
+    let item = json!({"customerId": "ann", "offerId": "kit", "outcome": "conversion", "orderId": "10", "conversionValue": 4,
+        "idempotencyKey": "item"});
+    assert!(shop.refused("POST", "respond", item).await.contains("another value"));
+
+    Step { call: Call::NamedOrder, customer: "ann", offer: "kit", total: 10 }.send(&shop).await;
+    let counts_today = async || order_counts(&shop).await.1.contains(r#""kit" "ordered-today" 1"#);
+    assert!(!counts_today().await);
+    remove(&shop, &history).await;
+    assert!(counts_today().await);
+    shop.import(json!({"history": history})).await;
+    assert!(!counts_today().await);
 }

@@ -54,7 +54,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         let accept = |mut candidate: Candidate| {
             let live = order.strengthen_claim(&candidate.claim);
-            let mut known = if is_unreported { order.claim_like(&candidate.claim) } else { live };
+            let mut known = if is_unreported { order.servers_claim_like(&candidate.claim) } else { live };
 
             // A code that was used before the holdout converts, even if another report names the holdout's decision.
             // Only the exporter knows the holdouts of an exported order.

@@ -299,7 +299,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let exported = known.exported_report(respond.outcome, self.trust.into());
         if let Some(exported) = exported.filter(|_| respond.outcome != REDEMPTION) {
-            answer.repeat = known.claim_like(claim).is_some_and(is_same) || self.trust != Trust::Key;
+            answer.repeat = known.servers_claim_like(claim).is_some_and(is_same) || self.trust != Trust::Key;
             if answer.repeat || respond.withheld {
                 claim.uncounted.get_or_insert(Uncounted::Repeat);
                 return Ok(Cost::default());
@@ -335,7 +335,14 @@ impl<L: StateReader> Draft<'_, L> {
         if respond.outcome == REDEMPTION {
             self.hear(profile, respond);
         }
-        Ok(self.charge_claim(profile, &known, (&respond.counts, &order.kept_caps), claim, answer))
+
+        // The order has the time of an earlier repeat whose line was removed.
+        let is_earlier = |repeat: &&Fact| repeat.sender() == Source::Server && repeat.claim.is_some_and(is_same);
+        let mut caps = respond.counts.clone();
+        if let Some(repeat) = known.repeats().find(is_earlier).filter(|_| respond.outcome != REDEMPTION) {
+            caps.retain(|planned| planned.counts_order_from(repeat.at, self.now()));
+        }
+        Ok(self.charge_claim(profile, &known, (&caps, &order.kept_caps), claim, answer))
     }
 
     /// Asks the caps for the units of an order's new claim, and notes their answer in the claim.
@@ -602,7 +609,7 @@ fn check_fit(order: &OrderFacts, fact: &Fact) -> Result<(), OrderError> {
     // A further offer with another value means that the shop sends the prices of items, which would not add up.
     // After an event, a value may differ by tax or currency.
     let Some((claim, sent)) = fact.claim.zip(fact.message.amount) else { return Ok(()) };
-    let rivals = || order.live_claims().filter(|known| known.outcome == claim.outcome);
+    let rivals = || order.live_claims().chain(order.servers_claims()).filter(|known| known.outcome == claim.outcome);
     let is_item = rivals().next().is_some()
         && rivals().all(|known| known.shown.offer != claim.shown.offer)
         && order.reports().all(|report| report.claim.is_some())

@@ -141,9 +141,17 @@ pub(super) fn feeds_of_occurrence(catalog: &TenantCatalog, occurrence: Occurrenc
         value.is_some() || filters(feed).is_none_or(|filters| !filters_by(filters, &|field| field == VALUE))
     });
 
-    // An order's contribution limits each value to the order's amount.
-    feeds.iter_mut().filter(|feed| feed.is_value).for_each(|feed| feed.number = Micros(i64::MAX));
+    feeds.iter_mut().for_each(Feed::follow_order);
     feeds
+}
+
+impl Feed {
+    /// Lets a feed of the value count the amount of its order, to which the order's contribution limits it.
+    pub(super) fn follow_order(&mut self) {
+        if self.is_value {
+            self.number = Micros(i64::MAX);
+        }
+    }
 }
 
 /// Returns the operation that records a decision, with the metric updates of its implied impressions.

@@ -77,6 +77,8 @@ pub struct PastRequest<'a> {
     pub reported_by: Option<Source>,
     /// Present for an impression that an outcome has implied at the exporter: the end of that outcome's window.
     pub implied_until: Option<Timestamp>,
+    /// True for the conversion of a redemption, which is worth whatever its order is.
+    pub follows_order: bool,
     /// Present if the conversion or the refund did not count yet at the time of its export.
     pub waits_for: Option<Awaited>,
     /// Present if an exported order has several redemptions: the fingerprint of the id that has redeemed.
@@ -208,6 +210,7 @@ impl PastRecord {
             withheld,
             reported_by,
             implied_until,
+            follows_order,
             waits_for,
             redeemer,
         } = request;
@@ -269,6 +272,10 @@ impl PastRecord {
             order.message.keep_details(catalog, &happening);
             order.message.variant = digest;
             order.message.reported_by = reported_by;
+            if follows_order && claim.is_some() && !order.is_refund() {
+                order.message.follows_order = true;
+                feeds.iter_mut().for_each(Feed::follow_order);
+            }
             if order.id.is_empty() {
                 order.hash = digest;
             }

@@ -187,9 +187,7 @@ impl OrderFacts {
             .retain(|fact| (!is_outranked(fact) || has_own_series(fact)) && !is_ignored(fact) && !fact.message.is_copy);
         facts.iter_mut().for_each(|fact| fact.message.reported_by = self.reporter_of(fact));
 
-        // The conversion of a redemption is worth whatever its order is.
-        let is_of_code = |claim: Claim| matches!(claim.basis, Basis::Redemption(_));
-        for fact in facts.iter_mut().filter(|fact| fact.claim.is_some_and(is_of_code)) {
+        for fact in facts.iter_mut().filter(|fact| fact.follows_order()) {
             fact.message.amount = balance.amount.or(fact.message.amount);
         }
 

@@ -9,12 +9,12 @@ use std::cmp::Reverse;
 use crate::catalog::outcomes::CONVERSION;
 use crate::keys::OutcomeKey;
 use crate::profile::command::trust::Trust;
-use crate::profile::ledger::facts::{Candidate, Claim, Fact, Message, OrderFacts, Source};
+use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, Message, OrderFacts, Source};
 use crate::time::Timestamp;
 
 impl Fact {
     /// Returns the source from which this or another system has heard the report live; `None` for other imported history.
-    fn counted_source(&self) -> Option<Source> {
+    pub(super) fn counted_source(&self) -> Option<Source> {
         if self.is_line() { self.message.reported_by } else { Some(self.sender()) }
     }
 
@@ -32,6 +32,13 @@ impl Fact {
 impl OrderFacts {
     /// Returns the most trusted source for which `report` has counted, here or in the system that it was imported from.
     pub(super) fn reporter_of(&self, report: &Fact) -> Option<Source> {
+        if report.is_line() && report.refund_id().is_none() {
+            // A live report has made the line ordinary history, and carries the mark from now on.
+            let live = self.reports().filter(|known| known.is_live() && known.is_of_same_kind(report));
+            let best = live.map(|known| known.source).max();
+            return report.message.reported_by.filter(|mark| best < Some(*mark));
+        }
+
         let is_purchase = report.refund_id().is_none() && !self.is_redemption();
         let alike = self.reports().filter(|known| is_purchase && known.is_of_same_kind(report));
         alike.filter_map(Fact::counted_source).max()
@@ -105,6 +112,17 @@ impl OrderFacts {
         known.filter(|known| known.subject() == claim.subject()).min_by_key(Claim::is_withheld)
     }
 
+    /// Like [`OrderFacts::claim_like`], for the claims that a server has made, here or to the exporter.
+    pub(crate) fn servers_claim_like(&self, claim: &Claim) -> Option<Claim> {
+        self.servers_claims().filter(|known| known.subject() == claim.subject()).min_by_key(Claim::is_withheld)
+    }
+
+    /// Returns the claims that a server has made, here or to the exporter.
+    pub(crate) fn servers_claims(&self) -> impl Iterator<Item = Claim> {
+        let of_servers = self.reports().filter(|report| report.counted_source() == Some(Source::Server));
+        of_servers.filter_map(|report| report.claim)
+    }
+
     /// Returns the servers' claims that do not count yet. A page's claim needs a proposition, and those do not move.
     pub(crate) fn waiting_claims(&self) -> impl Iterator<Item = &Candidate> {
         self.candidates
@@ -143,8 +161,15 @@ impl OrderFacts {
 
     /// Returns the union with an order that [repeats](OrderFacts::is_repeat_of) this one, as if it had come after the merge.
     pub(crate) fn union_with_repeat(&self, repeat: &OrderFacts) -> OrderFacts {
-        let (repeated, facts): (Vec<_>, _) =
+        let (mut repeated, facts): (Vec<_>, _) =
             repeat.facts.iter().cloned().partition(|fact| self.is_counted_elsewhere(fact));
+
+        // A sender has stated the leading report, even if a redemption has given it a stronger basis since.
+        if let Some(stated) = repeated.iter_mut().find(|fact| Some(&**fact) == repeat.leading_report()) {
+            stated.message.follows_order = stated.follows_order();
+            stated.claim.iter_mut().for_each(|claim| claim.basis = Basis::Named);
+        }
+
         let candidates = [repeat.candidates.clone(), repeat.withheld.clone()].concat();
         let rest = OrderFacts {
             facts,

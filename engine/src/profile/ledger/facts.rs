@@ -133,6 +133,8 @@ pub struct Message {
     pub repeats_import: bool,
     /// True for a refund or a claim that was waiting at the time of its export, unless a live call has made it too.
     pub is_waiting_line: bool,
+    /// True for the imported conversion of a redemption. See [`Fact::follows_order`].
+    pub follows_order: bool,
 }
 
 /// The origin of a fact, in rising order of trust.
@@ -413,6 +415,11 @@ impl Fact {
         // The accepted claims among repeats can wait again, one by one.
         let repeat = self.message.repeats_import.then(|| self.claim.map(|claim| discriminant(&claim.basis)));
         (self.source, repeat, redeemer, self.refund_id().ok_or(report))
+    }
+
+    /// Returns true for the conversion of a redemption, which is worth whatever its order is.
+    pub fn follows_order(&self) -> bool {
+        self.message.follows_order || self.claim.is_some_and(|claim| matches!(claim.basis, Basis::Redemption(_)))
     }
 
     /// Returns true for the redemption of a code, or its refund.

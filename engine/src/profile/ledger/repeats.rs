@@ -9,6 +9,7 @@ use std::borrow::Cow;
 
 use crate::catalog::outcomes::CONVERSION;
 use crate::collections::SortDyn;
+use crate::profile::command::TakeAccount;
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, OrderFacts, Source, Unit};
 use crate::profile::records::Uncounted;
 
@@ -16,6 +17,11 @@ impl Fact {
     /// Returns true for a line of an imported history.
     pub(crate) fn is_line(&self) -> bool {
         self.source == Source::Import && !self.message.repeats_import
+    }
+
+    /// Returns true for a line with a report that the exporter has heard from a server.
+    fn is_servers_line(&self) -> bool {
+        self.is_line() && self.refund_id().is_none() && self.counted_source() == Some(Source::Server)
     }
 
     /// Returns who has sent the fact.
@@ -33,8 +39,12 @@ impl Fact {
         self.refund_id().is_none() && self.claim.is_some_and(|claim| claim.basis != Basis::Named)
     }
 
-    /// Returns true if the two would be one fact, had they come from one source.
-    fn is_same_report(&self, other: &Fact) -> bool {
+    /// Returns true if this is the line of a server's report, which would be one fact with `other` had both come here.
+    fn is_repeated_by(&self, other: &Fact) -> bool {
+        if !self.is_servers_line() {
+            return false;
+        }
+
         let is_withheld = |of: &Fact| of.claim.map(|claim| claim.is_withheld());
         let [own, rival] = [self, other].map(|of| (of.message.offer, of.message.channel, &of.message.properties));
         self.way() == other.way() && is_withheld(self) == is_withheld(other) && (self.claim.is_some() || own == rival)
@@ -103,7 +113,7 @@ impl OrderFacts {
             return self.reports().any(|known| self.is_repeated_redemption(known, fact));
         }
 
-        let is_alike = if fact.source.is_page() { Fact::is_of_same_kind } else { Fact::is_same_report };
+        let is_alike = if fact.source.is_page() { Fact::is_of_same_kind } else { Fact::is_repeated_by };
         self.reports().any(|known| known.is_line() && is_alike(known, fact))
     }
 
@@ -140,14 +150,22 @@ impl OrderFacts {
             }
 
             let mut repeat = self.at_imported_rate(repeat.clone());
-            let lines = applied.facts.iter_mut().filter(|known| known.is_line() && known.refund_id().is_none());
-            let mut same = lines.filter(|line| line.is_same_report(&repeat));
-            if let Some(line) = same.next() {
+            if let Some(line) = applied.facts.iter_mut().find(|line| line.is_repeated_by(&repeat)) {
                 // The export has decided which metrics count the report.
                 repeat.feeds.retain(|feed| line.feeds.iter().any(|own| own.series() == feed.series()));
                 line.absorb(repeat);
             } else {
                 applied.facts.push(self.as_part_of_order(repeat));
+            }
+        }
+
+        // What a server has said outranks other imported history, as it does without a move.
+        for report in
+            applied.facts.iter_mut().filter(|fact| fact.source == Source::Import && fact.refund_id().is_none())
+        {
+            if report.counted_source() == Some(Source::Server) {
+                report.source = Source::Server;
+                report.message.repeats_import = true;
             }
         }
 
@@ -157,11 +175,6 @@ impl OrderFacts {
 
     /// Gives a report that no line covers the time of its order. An accepted claim without an amount gets the order's.
     fn as_part_of_order(&self, mut repeat: Fact) -> Fact {
-        // Without a line, a later call of the server must not outrank this one.
-        if !self.reports().any(Fact::is_line) {
-            repeat.source = repeat.sender();
-        }
-
         let exported = repeat.outcome().and_then(|outcome| self.exported_report(outcome, Source::Server));
         let purchase = exported.or_else(|| self.repeated_purchase().filter(|_| repeat.is_accepted_claim()));
         let Some(purchase) = purchase else { return repeat };
@@ -187,11 +200,20 @@ impl OrderFacts {
         rest
     }
 
-    /// Returns true if a repeat has taken this unit, and a line now counts the outcome at its own time.
+    /// Returns true if a repeat has taken this unit, but a line counts the outcome, or dates the order to an earlier period.
     pub(crate) fn has_line_for(&self, unit: &Unit) -> bool {
+        let TakeAccount::Profile { window, .. } = unit.account else { return false };
+        let is_from_earlier_period = |report: &Fact| {
+            let exported = report.outcome().and_then(|outcome| self.exported_report(outcome, Source::Server));
+            exported.is_some_and(|line| line.at < unit.at && !window.contains(line.at, unit.at))
+        };
+        let can_spare = |report: &Fact| match report.is_line() {
+            true => report.at != unit.at,
+            false => report.message.repeats_import && (self.covers(report) || is_from_earlier_period(report)),
+        };
+
         let reports = || self.reports().filter(|report| report.claim.is_some_and(|of| of.shown.offer == unit.offer));
-        let is_elsewhere = |report: &Fact| if report.is_line() { report.at != unit.at } else { self.covers(report) };
-        reports().any(|report| !report.is_line()) && reports().all(is_elsewhere)
+        reports().any(|report| !report.is_line()) && reports().all(can_spare)
     }
 
     /// Updates the repeats that depend on the order's purchase, after that may have changed.

@@ -358,6 +358,7 @@ impl<'a> Planner<'a> {
             ("movedTo", line.moved_to.is_some()),
             ("exemptCaps", !line.exempt_caps.is_empty() && position.is_none()),
             ("impliedUntil", line.implied_until.is_some() && (position.is_none() || implied_until.is_none())),
+            ("followsOrder", line.follows_order && line.exported_by.is_none()),
             ("waitsFor", line.waits_for.is_some() && position.is_none()),
             ("redeemer", line.redeemer.is_some() && line.exported_by.is_none()),
             ("capPeriods", !line.cap_periods.is_empty() && position.is_none()),
@@ -405,8 +406,15 @@ impl<'a> Planner<'a> {
         // The hashes have keys, because a line can name an offer by id or by name. They lack the customer, whose id changes in a merge.
         let subject = (id, line.order_id.is_some(), &line.outcome, &line.event_type, offer);
         let amount = (line.value, line.currency, line.converted_value);
-        let of_export =
-            (&line.exempt_caps, &line.exempt_metrics, &line.cap_periods, reported_by, implied_until, waits_for);
+        let of_export = (
+            &line.exempt_caps,
+            &line.exempt_metrics,
+            &line.cap_periods,
+            reported_by,
+            implied_until,
+            waits_for,
+            line.follows_order,
+        );
         let details = (amount, &line.properties, line.withheld, &line.summary, of_export);
         let content = xxh3_64(&codec::encode(&(at, day, category, creative, channel, placement, details)));
         let mut digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some((content, line.occurrence)))));
@@ -465,6 +473,7 @@ impl<'a> Planner<'a> {
             withheld,
             reported_by,
             implied_until,
+            follows_order: line.follows_order,
             waits_for,
             redeemer: line.redeemer,
         };
