@@ -413,3 +413,39 @@ async fn a_further_offer_of_an_exported_order_needs_its_value_and_has_its_time_w
     shop.import(json!({"history": history})).await;
     assert!(!counts_today().await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_import_of_an_orders_two_redemptions_takes_no_further_unit() {
+    let [old, new] = [open().await, open().await];
+    old.import(json!({"history": [redemption_line("lead")]})).await;
+    for call in [Call::Redemption, Call::Merge] {
+        [&old, &new].iter().for_each(|shop| shop.node.clock.advance(Duration::from_secs(1)));
+        Step { call, customer: "ann", offer: "bike", total: 10 }.send(&old).await;
+    }
+
+    let history = export(&old).await;
+    for _ in 0..2 {
+        new.import(json!({"history": history})).await;
+        assert_eq!(order_counts(&new).await, order_counts(&old).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_after_a_move_lowers_a_metric_in_which_a_live_event_has_outranked_a_larger_line() {
+    let [old, new] = [open().await, open().await];
+    let bought = json!({"name": "bought", "aggregation": "sum", "events": ["Order Completed", "purchase"]});
+    for shop in [&old, &new] {
+        shop.post("behavioral-metrics", bought.clone()).await;
+    }
+
+    let event = |name, value| json!({"customerId": "ann", "type": name, "orderId": "10", "value": value});
+    let line = with(event("Order Completed", 80), json!({"timestamp": "2026-05-01", "reportedBy": "page"}));
+    old.import(json!({"history": [line, order_line(80)]})).await;
+    old.report("events", event("purchase", 50)).await;
+    new.import(json!({"history": export(&old).await})).await;
+
+    for shop in [&old, &new] {
+        shop.report("events", event("refund", -40)).await;
+        assert_eq!(order_counts(shop).await.0["bought"], 25);
+    }
+}

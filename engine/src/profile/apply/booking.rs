@@ -1,6 +1,6 @@
 //! Keeps counters equal to what the facts contribute: each change of an order books *after − before* (docs/adr/0079).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::outcomes::{CONVERSION, REDEMPTION};
 use crate::collections::SortDyn;
@@ -94,8 +94,9 @@ impl<L: StateReader> Draft<'_, L> {
         order.units.sort_dyn_by_key(|unit| (!is_standing(unit), unit.state, unit.at));
 
         let is_spare = |unit: &Unit| unit.is_unclaimed(order) || order.has_line_for(unit);
-        let unclaimed: Vec<Unit> = order.units.iter().copied().filter(is_spare).collect();
+        let mut unclaimed: Vec<Unit> = order.units.iter().copied().filter(is_spare).collect();
         order.units.retain(|unit| !unclaimed.contains(unit));
+        unclaimed.extend(order.remove_repeated_units());
         surplus.extend(unclaimed.into_iter().filter(|unit| unit.state == UnitState::Taken));
 
         order.units.retain_mut(|unit| {
@@ -241,6 +242,30 @@ impl InteractionHistory {
             heirs.extend(inherits.then_some(order));
         }
         self.orders.put(&heirs);
+    }
+}
+
+impl OrderFacts {
+    /// Removes and returns the further units that one of several redemptions has of a profile cap, from its other reports.
+    /// They would take the place of another redemption's unit.
+    fn remove_repeated_units(&mut self) -> Vec<Unit> {
+        if !self.has_several_redemptions() {
+            return Vec::new();
+        }
+
+        let mut allowed = BTreeMap::<Timestamp, usize>::new();
+        for facts in self.redemptions() {
+            let times = BTreeSet::from_iter(facts.iter().map(|fact| fact.at));
+            times.into_iter().for_each(|at| *allowed.entry(at).or_default() += 1);
+        }
+
+        let mut seen = BTreeMap::<(CapKey, Timestamp), usize>::new();
+        let is_repeated = |unit: &mut Unit| {
+            let number = *seen.entry((unit.cap, unit.at)).and_modify(|count| *count += 1).or_insert(1);
+            matches!(unit.account, TakeAccount::Profile { .. })
+                && allowed.get(&unit.at).is_some_and(|most| number > *most)
+        };
+        self.units.extract_if(.., is_repeated).collect()
     }
 }
 

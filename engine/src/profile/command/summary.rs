@@ -263,10 +263,14 @@ impl<'a> Exported<'a> {
         let mut metrics = contribution(order).metrics;
         metrics.retain(is_recent);
 
-        let mut imported = OrderFacts { facts: order.for_export(), ..order.clone() };
+        let exported = order.for_export();
+        let mut imported = OrderFacts { facts: exported.clone(), ..order.clone() };
         for (line, fact) in imported.facts.iter_mut().enumerate() {
             // Each redemption counts by itself, so a later one outranks none.
             let counted = if fact.is_of_code() { &[][..] } else { &metrics };
+            let better = exported.iter().filter(|other| other.outranks(fact));
+            let outranked = Vec::from_iter(better.flat_map(|other| &other.feeds).map(Feed::series));
+            fact.feeds.retain(|feed| !outranked.contains(&feed.series()));
             self.import_fact(RecordId::Order(order.hash, line), fact, counted);
         }
         let Contribution { metrics: mut derived, outcomes, .. } = contribution(&imported);
@@ -461,6 +465,14 @@ impl<'a> Exported<'a> {
                 Vec::from_iter(remainder(total, &numbers, unsettled).map(|tally| (self.start_of(window), tally)))
             }
         }
+    }
+}
+
+impl Fact {
+    /// Returns true if a metric that selects both reports counts only this one.
+    fn outranks(&self, other: &Fact) -> bool {
+        let are_reports = [self, other].iter().all(|fact| fact.refund_id().is_none() && !fact.is_of_code());
+        are_reports && self.source > other.source && self.is_outcome()
     }
 }
 

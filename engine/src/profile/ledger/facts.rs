@@ -537,7 +537,7 @@ impl OrderFacts {
     }
 
     /// Returns the facts of each redemption: what any source has reported of one redeemer, with its refunds. O(facts²).
-    pub(super) fn redemptions(&self) -> Vec<Vec<&Fact>> {
+    pub(crate) fn redemptions(&self) -> Vec<Vec<&Fact>> {
         let facts = Vec::from_iter(self.facts.iter().filter(|fact| !self.hides(fact)));
         let reports = || facts.iter().copied().filter(|fact| fact.refund_id().is_none());
         let redeemers = BTreeSet::from_iter(reports().map(|report| report.message.redeemer));
