@@ -45,8 +45,9 @@ impl<L: StateReader> Draft<'_, L> {
         };
         order.provisional.retain(|candidate| !has_live_support(profile, candidate));
 
+        let outranks_pages = is_unreported || order.exported_report(CONVERSION, Source::Anonymous).is_some();
         let is_supported = |candidate: &mut Candidate| {
-            let is_outranked = is_unreported && candidate.claim.origin.source != Trust::Key;
+            let is_outranked = outranks_pages && candidate.claim.origin.source != Trust::Key;
             let has_imported_support = || !candidate.is_redemption() && profile.has_imported_support(candidate, at);
             !is_outranked && (has_live_support(profile, candidate) || has_imported_support())
         };
@@ -181,6 +182,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         // A repeat must keep nothing of a line, which can be corrected or removed.
         let reported_at = if is_unreported {
+            message.answerable_until = candidate.until;
             order.repeated_purchase().map_or(self.now(), |purchase| purchase.at)
         } else {
             let report = order.leading_report()?;

@@ -11,6 +11,7 @@ use crate::profile::command::trust::Trust;
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, OrderFacts, Unit, UnitState};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
+use crate::time::Timestamp;
 
 /// What the removed lines of an order leave to its other reports. A command settles that after all of its records, because
 /// it corrects a line by removing and adding it.
@@ -78,13 +79,10 @@ impl<L: StateReader> Draft<'_, L> {
         // A covered repeat gets its units only if the command leaves it without a line.
         if let Some(heir) = heir.as_ref().filter(|heir| !before.covers(heir)) {
             for unit in &units {
-                match unit.account {
-                    TakeAccount::Profile { window, .. }
-                        if unit.at < heir.at && !window.still_counts(unit.at, heir.at) =>
-                    {
-                        stale.succession_of(before).late_heirs.push((heir.clone(), unit.cap));
-                    }
-                    _ => after.units.push(Unit { at: heir.at, state: UnitState::Idle, ..*unit }),
+                if unit.ends_before(heir.at) {
+                    stale.succession_of(before).late_heirs.push((heir.clone(), unit.cap));
+                } else {
+                    after.units.push(Unit { at: heir.at, state: UnitState::Idle, ..*unit });
                 }
             }
         }
@@ -137,6 +135,13 @@ impl<L: StateReader> Draft<'_, L> {
             plan.caps.iter().filter(|planned| planned.is_of_profile() && planned.counts_order_from(report.at, now));
         let units = caps.map(|planned| Unit::idle(claim.shown.offer, planned, report.at, Trust::Key));
         units.map(|unit| Unit { is_kept: plan.kept_caps.contains(&unit.cap), ..unit }).collect()
+    }
+}
+
+impl Unit {
+    /// Returns true if this unit of a profile cap no longer counts at time `at`.
+    fn ends_before(&self, at: Timestamp) -> bool {
+        matches!(self.account, TakeAccount::Profile { window, .. } if self.at < at && !window.still_counts(self.at, at))
     }
 }
 

@@ -356,7 +356,9 @@ impl<'a> Exported<'a> {
         let is_recent = |at| window.contains(at, now) || present.contains(at, now);
         let time_of = |&(outcome, record): &(OutcomeRecord, RecordId)| match record {
             RecordId::Order(hash, _) => Some((self.orders[&hash].time_in_cap(&outcome, cap.cap, is_recent)?, record)),
-            _ => is_recent(outcome.at).then_some((outcome.at, record)),
+            RecordId::Impression(_) | RecordId::Outcome(_) | RecordId::Event(_) | RecordId::Summary(_) => {
+                is_recent(outcome.at).then_some((outcome.at, record))
+            }
         };
         let listed = self.outcomes.get(&offer).into_iter().flatten().filter(is_counted);
         let mut listed = Vec::from_iter(listed.filter_map(time_of));

@@ -135,6 +135,8 @@ pub struct Message {
     pub is_waiting_line: bool,
     /// True for the imported conversion of a redemption. See [`Fact::follows_order`].
     pub follows_order: bool,
+    /// For a claim that was accepted as a repeat: the end of its outcome window, in case it must wait again.
+    pub answerable_until: Timestamp,
 }
 
 /// The origin of a fact, in rising order of trust.

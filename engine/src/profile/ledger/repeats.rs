@@ -256,11 +256,13 @@ impl OrderFacts {
         }
 
         let accepted = Vec::from_iter(self.facts.extract_if(.., |fact| fact.is_accepted_claim()));
-        for Fact { at, claim, mut message, .. } in accepted {
+        for Fact { claim, mut message, .. } in accepted {
             let Some(claim) = claim else { continue };
             message.repeats_import = false;
             self.provisional.retain(|known| known.claim.subject() != claim.subject());
-            self.add_candidate(Candidate::unplanned(claim, message, at));
+
+            let until = std::mem::take(&mut message.answerable_until);
+            self.add_candidate(Candidate::unplanned(claim, message, until));
         }
     }
 }
