@@ -88,6 +88,16 @@ async fn the_live_calls_count_as_they_do_alone_once_the_lines_are_removed() {
             later.extend((choices.below(4) > 0).then_some(*step));
         }
 
+        // A live coupon stays counted if a merge dates its order before its contact. A repeat sees only the merged order.
+        for place in (0..later.len()).rev() {
+            let step = later[place];
+            let is_under_other_id =
+                |known: &Step| known.is_purchase() && known.total == step.total && known.customer != step.customer;
+            if matches!(step.call, Call::OrderWithCoupon) && later[..place].iter().any(is_under_other_id) {
+                later.remove(place);
+            }
+        }
+
         let merge = Step { call: Call::Merge, ..earlier[0] };
         later.insert(choices.below(later.len() + 1), merge);
         check(&earlier, &later, choices.flag()).await;

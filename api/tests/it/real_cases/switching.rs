@@ -64,7 +64,7 @@ impl Step {
         }
     }
 
-    fn is_purchase(self) -> bool {
+    pub(super) fn is_purchase(self) -> bool {
         matches!(self.call, Call::NamedOrder | Call::OrderWithCoupon | Call::PlainOrder)
     }
 
