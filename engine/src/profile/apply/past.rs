@@ -25,7 +25,7 @@ pub(super) struct Stale {
     pub(super) outcomes: Vec<(OfferKey, Timestamp)>,
     /// True if an impression or an outcome without an order was removed.
     pub(super) has_lost_contact: bool,
-    /// The orders that have lost a line and have further reports, by hash.
+    /// The pending updates of the orders that have lost a line, by order hash.
     pub(super) orders: BTreeMap<u64, Succession>,
     /// The greatest effect of a line on its export.
     progress: Progress,

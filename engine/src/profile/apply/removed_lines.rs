@@ -13,8 +13,8 @@ use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::time::Timestamp;
 
-/// What the removed lines of an order leave to its other reports. A command settles that after all of its records, because
-/// it corrects a line by removing and adding it.
+/// The pending update of an order that has lost a line: its remaining reports may need cap units. A command makes this
+/// update after all of its records, because it corrects a line by removing and adding it.
 pub(super) struct Succession {
     /// The order before the command.
     before: OrderFacts,
