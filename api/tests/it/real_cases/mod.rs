@@ -17,7 +17,6 @@ mod places;
 mod profiles;
 mod ranking;
 mod refunds;
-mod repeats;
 mod retries;
 mod switching;
 mod warnings;

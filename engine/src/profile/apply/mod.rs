@@ -199,12 +199,20 @@ pub enum Refusal {
         /// The slot of that profile.
         slot: Slot,
     },
-    /// A line may repeat or change an exported record whose receipt had no room.
+    /// A line may repeat, change or summarize an exported record that can no longer be removed.
     #[error(
-        "this customer's history from an earlier export was too large under the quota factBytes to be replaced or \
-         changed; import only the lines that are newer than that export, or import everything into a new tenant"
+        "this customer's history from an earlier export can no longer be replaced or changed, because it was too large \
+         under the quota factBytes, or was imported more than historySeconds ago; import only the records that are \
+         newer than that export, with no summaries or empty lines, or import everything into a new tenant"
     )]
     ExportForgotten,
+    /// A later export has summarized the order with this id, to which a live call has added.
+    #[error(
+        "a live call has added to this customer's order {0:?} from an earlier export, and the summaries of this export \
+         do not say whether they count that call; import only the records that are newer than that earlier export, with \
+         no summaries or empty lines"
+    )]
+    OrderInSummary(String),
     /// A table of profiles has a row that needs a command of its own. The caller must send each row as a patch.
     #[error("the rows of this table must be written one by one")]
     NeedsSingleRows,

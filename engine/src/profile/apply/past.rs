@@ -11,6 +11,7 @@ use crate::profile::apply::removed_lines::Succession;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords, Total};
 use crate::profile::ledger::event_log::EventFact;
+use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::facts::{OrderFacts, Source};
 use crate::profile::ledger::readings::{Export, Progress};
 use crate::profile::ledger::receipts::{Effects, Guess, Receipt, Receipts, Stored};
@@ -45,6 +46,12 @@ impl<L: StateReader> Draft<'_, L> {
                 .twin_of(record.digest, record.scope)
                 .map(|digest| PastRecord { digest, ..record.clone() });
             records += u32::from(self.import_record(&id, &mut profile, twin.as_ref().unwrap_or(record), &mut stale)?);
+        }
+
+        let mut summaries = Vec::from_iter(past.records.iter().filter_map(PastRecord::summarized_reading));
+        summaries.dedup();
+        for (export, since) in summaries {
+            profile.interactions.get_or_insert_default().check_summaries(export, since)?;
         }
 
         if stale.progress == Progress::Replacement {
@@ -226,13 +233,14 @@ impl<L: StateReader> Draft<'_, L> {
         let readings = history.receipts.readings().clone();
         let orders = history.orders.clone();
 
-        // An order ages as a whole, so its refunds leave with its first report.
-        let start = |effects: &Effects| {
-            let Stored::Order(hash) = effects.stored else { return effects.at };
-            let first = |order: OrderFacts| order.facts.into_iter().find(|fact| !fact.message.repeats_import);
-            orders.get(hash).and_then(first).map_or(effects.at, |fact| fact.at)
+        let has_aged =
+            |effects: &Effects| effects.export.is_some_and(|own| readings.summarize(own, effects.start(&orders)));
+        let is_replaced = |effects: &Effects| {
+            // A reading with summaries was refused for such an order, so nothing else counts it.
+            let must_stay =
+                || has_aged(effects) && effects.order(&orders).is_some_and(|order| order.has_live_additions());
+            effects.export.is_some_and(|own| readings.replace(own, effects.start(&orders))) && !must_stay()
         };
-        let is_replaced = |effects: &Effects| effects.export.is_some_and(|own| readings.replace(own, start(effects)));
 
         let mut replaced = Vec::new();
         profile.receipts_mut().retain(|digest, receipt| {
@@ -244,10 +252,10 @@ impl<L: StateReader> Draft<'_, L> {
         // The searches for the stored records begin with the oldest.
         replaced.sort_dyn_by_key(|(_, receipt)| receipt.effects.as_ref().map(|effects| effects.at));
         for (digest, receipt) in &replaced {
-            if let Some(effects @ Effects { stored: Stored::Order(hash), export: Some(export), .. }) = &receipt.effects
-                && readings.summarize(*export, start(effects))
+            if let Some(effects @ Effects { stored: Stored::Order(hash), .. }) = &receipt.effects
+                && has_aged(effects)
             {
-                self.summarize_repeats(profile.interactions.get_or_insert_default(), *hash);
+                self.remove_repeats(profile.interactions.get_or_insert_default(), *hash);
             }
             if !self.undo(profile, *digest, receipt, stale) {
                 profile.receipts_mut().insert(*digest, receipt);
@@ -335,6 +343,14 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl PastRecord {
+    /// Returns the reading of an exported summary, and the time before which it counts records. The same goes for the
+    /// `empty` line of an id that had records, because a merge may have moved those into another id's summaries.
+    fn summarized_reading(&self) -> Option<(Export, Timestamp)> {
+        let export = self.export.filter(|export| self.had_history || export.kind == Export::SUMMARIES)?;
+        let position = self.position.as_ref().filter(|_| !self.is_deleted)?;
+        Some((export, position.since))
+    }
+
     /// Returns true if the record is an implied impression that a view or a merge has replaced.
     fn is_withdrawn_guess(&self, receipt: &Receipt) -> bool {
         let is_stored_nowhere = receipt.effects.as_ref().is_some_and(|effects| effects.stored == Stored::Nowhere);
@@ -396,6 +412,18 @@ impl Receipts {
 }
 
 impl Effects {
+    /// Returns the order that the record belongs to; `None` if it belongs to none, or if that has expired.
+    fn order(&self, orders: &FactSet) -> Option<OrderFacts> {
+        let Stored::Order(hash) = self.stored else { return None };
+        orders.get(hash)
+    }
+
+    /// Returns the time from which the record ages. An order ages as a whole, so its refunds leave with its first report.
+    fn start(&self, orders: &FactSet) -> Timestamp {
+        let first = |order: OrderFacts| order.facts.into_iter().find(|fact| !fact.message.repeats_import);
+        self.order(orders).and_then(first).map_or(self.at, |fact| fact.at)
+    }
+
     /// Adds the caps whose window holds the record.
     fn note_caps(&mut self, record: &PastRecord, now: Timestamp) {
         for (cap, window) in &record.caps {
@@ -483,6 +511,32 @@ impl InteractionHistory {
         true
     }
 
+    /// Checks that the summaries of `export` can replace the records that earlier exports have listed for the time
+    /// before `since`. O(receipts).
+    ///
+    /// # Errors
+    /// Such a record can no longer be removed, or a live call has added to its order. A summary may or may not count that call.
+    fn check_summaries(&self, export: Export, since: Timestamp) -> Result<(), Refusal> {
+        if self.receipts.readings().have_permanent_records_for(export) {
+            return Err(Refusal::ExportForgotten);
+        }
+
+        for effects in self.receipts.indexed().filter_map(|(_, receipt)| receipt.effects) {
+            let Stored::Order(hash) = effects.stored else { continue };
+            let is_earlier = effects.export.is_some_and(|own| own.may_be_summarized_by(export));
+            if !is_earlier || since <= effects.start(&self.orders) {
+                continue;
+            }
+
+            match self.orders.get(hash) {
+                Some(order) if order.has_live_additions() => return Err(Refusal::OrderInSummary(order.id)),
+                None if !self.is_erased_order(hash) => return Err(Refusal::ExportForgotten),
+                Some(_) | None => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Finds the last positive outcome of each offer again, if it may have been one of the `removed`.
     fn restore_answers(&mut self, removed: &[(OfferKey, Timestamp)], positive: &[OutcomeKey]) {
         let lost: Vec<_> = self.answered.extract_if(.., |answer| removed.contains(answer)).collect();
@@ -521,8 +575,12 @@ impl InteractionHistory {
             return;
         }
 
+        let mut expired = Vec::new();
         self.receipts.retain(|_, receipt| {
-            if let Some(Effects { at, feeds, .. }) = receipt.effects.take_if(|effects| is_old(effects.imported_at)) {
+            if let Some(Effects { at, feeds, export, .. }) =
+                receipt.effects.take_if(|effects| is_old(effects.imported_at))
+            {
+                expired.extend(export);
                 for feed in feeds.iter().filter(|feed| feed.window.contains(at, now)) {
                     self.metrics.settle(feed);
                     receipt.settled.push((feed.metric, feed.generation));
@@ -530,5 +588,9 @@ impl InteractionHistory {
             }
             true
         });
+
+        for export in expired {
+            self.receipts.readings_mut().expire(export);
+        }
     }
 }

@@ -96,10 +96,11 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Takes from the repeats of an order what a summary counts from now on.
-    pub(super) fn summarize_repeats(&mut self, history: &mut InteractionHistory, hash: u64) {
+    /// Removes the repeats of an order whose lines a summary replaces. They must add nothing to those lines.
+    pub(super) fn remove_repeats(&mut self, history: &mut InteractionHistory, hash: u64) {
         let Some(before) = history.orders.get(hash).filter(|order| order.repeats().next().is_some()) else { return };
-        let after = before.without_repeated_counts();
+        let mut after = before.clone();
+        after.facts.retain(|fact| !fact.message.repeats_import);
         self.book(history, vec![Change { before: vec![before], after, spend: Vec::new() }]);
     }
 
@@ -152,11 +153,7 @@ impl OrderFacts {
         self.candidates.retain(stays);
         self.provisional.retain(stays);
 
-        // An exported refund or claim that waited is live, and stays once reports can have counted it.
         let has_arrived = self.received_at.is_some();
-        let is_unreported =
-            |fact: &Fact| !fact.is_live() || fact.refund_id().is_some() && !fact.is_of_code() && !has_arrived;
-        let is_imported = |fact: &Fact| fact.is_line() || fact.message.is_waiting_line && is_unreported(fact);
-        self.facts.extract_if(.., |fact| fact.message.variant == digest && is_imported(fact)).collect()
+        self.facts.extract_if(.., |fact| fact.message.variant == digest && fact.leaves_with_line(has_arrived)).collect()
     }
 }

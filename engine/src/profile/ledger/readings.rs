@@ -11,6 +11,8 @@ use crate::time::Timestamp;
 /// The records of one kind in one reading of a profile by an export of another tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Export {
+    /// A hash of that tenant.
+    pub exporter: u16,
     /// A hash of that tenant and of the customer's id there.
     pub source: u32,
     /// A hash of the outcome or event type, of the offer, and of whether the records are refunds.
@@ -38,6 +40,7 @@ pub(crate) struct Readings(Vec<Reading>);
 
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 struct Reading {
+    exporter: u16,
     source: u32,
     at: Timestamp,
     since: Timestamp,
@@ -48,6 +51,8 @@ struct Reading {
     is_complete: bool,
     /// The time of the latest record whose receipt was dropped for lack of room.
     forgotten_until: Option<Timestamp>,
+    /// True if a receipt has lost its effects through age.
+    has_expired: bool,
 }
 
 /// The effect of a line on its reading.
@@ -74,9 +79,23 @@ impl Export {
     pub(crate) fn precedes(self, later: Export) -> bool {
         self.source == later.source && self.at < later.at
     }
+
+    /// Returns true if the summaries of `later` may count these records. A merge at the exporter can move them to any id.
+    pub(crate) fn may_be_summarized_by(self, later: Export) -> bool {
+        self.exporter == later.exporter && self.at < later.at
+    }
 }
 
 impl Reading {
+    fn export(&self) -> Export {
+        Export { exporter: self.exporter, source: self.source, kind: Export::SUMMARIES, at: self.at }
+    }
+
+    /// Returns true if some of the reading's records can no longer be removed.
+    fn has_permanent_records(&self) -> bool {
+        self.has_expired || self.forgotten_until.is_some()
+    }
+
     fn is_of(&self, export: Export) -> bool {
         self.source == export.source && self.at == export.at
     }
@@ -142,14 +161,14 @@ impl Readings {
         if reading.has(&(0..position.total)) {
             reading.is_complete = true;
             reading.kinds = Vec::new();
-            self.0.retain(|known| !is_earlier(known) || known.forgotten_until.is_some());
+            self.0.retain(|known| !is_earlier(known) || known.has_permanent_records());
         }
         if has_earlier { Progress::Replacement } else { Progress::Line }
     }
 
     /// Returns one export of each reading.
     pub(crate) fn exports(&self) -> impl Iterator<Item = Export> {
-        self.0.iter().map(|known| Export { source: known.source, kind: 0, at: known.at })
+        self.0.iter().map(Reading::export)
     }
 
     /// Returns true if this line of this reading has arrived before.
@@ -162,6 +181,18 @@ impl Readings {
         for reading in self.0.iter_mut().filter(|known| known.is_of(export)) {
             reading.forgotten_until = reading.forgotten_until.max(until);
         }
+    }
+
+    /// Notes that a record of the reading can no longer be removed, because its import is too old.
+    pub(crate) fn expire(&mut self, export: Export) {
+        for reading in self.0.iter_mut().filter(|known| known.is_of(export)) {
+            reading.has_expired = true;
+        }
+    }
+
+    /// Returns true if the summaries of `later` may count records that can no longer be removed.
+    pub(crate) fn have_permanent_records_for(&self, later: Export) -> bool {
+        self.0.iter().any(|known| known.has_permanent_records() && known.export().may_be_summarized_by(later))
     }
 
     /// Returns true if the profile may have the record of a line from the time `at`, although it has no receipt for it.
@@ -179,7 +210,8 @@ impl Readings {
         let place = self.0.iter().position(|known| known.is_of(export)).unwrap_or(self.0.len());
         if place == self.0.len() {
             self.0.reserve_exact(1);
-            self.0.push(Reading { source: export.source, at: export.at, since, ..Reading::default() });
+            let Export { exporter, source, at, .. } = export;
+            self.0.push(Reading { exporter, source, at, since, ..Reading::default() });
         }
         &mut self.0[place]
     }
@@ -187,10 +219,11 @@ impl Readings {
     /// Adds the readings of a merged profile.
     pub(crate) fn take_in(&mut self, other: &Readings) {
         for more in &other.0 {
-            let reading = self.open(Export { source: more.source, kind: 0, at: more.at }, more.since);
+            let reading = self.open(more.export(), more.since);
             more.lines.iter().for_each(|lines| reading.add(lines.clone()));
             reading.kinds.extend(&more.kinds);
             reading.is_complete |= more.is_complete;
+            reading.has_expired |= more.has_expired;
             reading.forgotten_until = reading.forgotten_until.max(more.forgotten_until);
         }
     }
@@ -217,12 +250,12 @@ mod tests {
             for &line in &lines {
                 let kind = line / 3;
                 let position = ExportPosition { line, kind: 3 * kind..3 * kind + 3, total: 6, since: Timestamp(5) };
-                readings.note(Export { source: 1, kind, at: Timestamp(9) }, &position);
+                readings.note(Export { exporter: 1, source: 1, kind, at: Timestamp(9) }, &position);
             }
 
             // The reading has no line of the last kind.
             for (kind, mut needed) in [(0, 0..3), (1, 3..6), (2, 0..6)] {
-                let earlier = Export { source: 1, kind, at: Timestamp(8) };
+                let earlier = Export { exporter: 1, source: 1, kind, at: Timestamp(8) };
                 prop_assert_eq!(readings.replace(earlier, Timestamp(5)), needed.all(|line| lines.contains(&line)));
 
                 // The first kind is that of the summaries.

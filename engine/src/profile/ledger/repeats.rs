@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use crate::catalog::outcomes::CONVERSION;
 use crate::collections::SortDyn;
 use crate::profile::command::TakeAccount;
+use crate::profile::ledger::contribution::contribution;
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, OrderFacts, Source, Unit};
 use crate::profile::records::Uncounted;
 
@@ -17,6 +18,13 @@ impl Fact {
     /// Returns true for a line of an imported history.
     pub(crate) fn is_line(&self) -> bool {
         self.source == Source::Import && !self.message.repeats_import
+    }
+
+    /// Returns true if the fact is removed with the line that it came from. An exported refund or claim that waited is
+    /// live, and stays once its order `has_arrived`, because reports can have counted it then.
+    pub(crate) fn leaves_with_line(&self, has_arrived: bool) -> bool {
+        let is_unreported = !self.is_live() || self.refund_id().is_some() && !self.is_of_code() && !has_arrived;
+        self.is_line() || self.message.is_waiting_line && is_unreported
     }
 
     /// Returns true for a line with a report that the exporter has heard from a server.
@@ -186,18 +194,14 @@ impl OrderFacts {
         repeat
     }
 
-    /// Returns the order with only those counts of its repeats that no line has, for a summary to replace the lines.
-    pub(crate) fn without_repeated_counts(&self) -> OrderFacts {
-        let of_lines = Vec::from_iter(self.facts.iter().filter(|fact| fact.is_line()).flat_map(|line| &line.feeds));
-        let mut rest = self.clone();
-        rest.facts.retain(|fact| !self.covers(fact));
+    /// Returns true if live calls have given the order a larger amount, or a report or a refund that no line covers.
+    pub(crate) fn has_live_additions(&self) -> bool {
+        let mut imported = self.clone();
+        let live =
+            Vec::from_iter(imported.facts.extract_if(.., |fact| !fact.leaves_with_line(self.received_at.is_some())));
 
-        for repeat in rest.facts.iter_mut().filter(|fact| fact.message.repeats_import) {
-            repeat.feeds.retain(|feed| of_lines.iter().all(|known| known.series() != feed.series()));
-            // The summary stands for the purchase, so no claim waits for that again.
-            repeat.claim.iter_mut().for_each(|claim| claim.basis = Basis::Named);
-        }
-        rest
+        let changes_metrics = || contribution(self).metrics != contribution(&imported).metrics;
+        !live.is_empty() && (!live.iter().all(|fact| self.covers(fact)) || changes_metrics())
     }
 
     /// Returns true if a repeat has taken this unit, but a line counts the outcome, or dates the order to an earlier period.

@@ -529,7 +529,12 @@ impl<'a> Planner<'a> {
             Some(_) => Export::SUMMARIES,
             None => xxh3_64(&codec::encode(&(&line.outcome, &line.event_type, offer, line.refund_id.is_some()))) as u32,
         };
-        Some(Export { source, kind, at: self.calendar.start_of(date) })
+        Some(Export {
+            exporter: xxh3_64(&codec::encode(exporter)) as u16,
+            source,
+            kind,
+            at: self.calendar.start_of(date),
+        })
     }
 
     /// Returns the line's time in the tenant's time zone, and its date if it has no time of day.

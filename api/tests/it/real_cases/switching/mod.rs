@@ -3,6 +3,9 @@
 //! Law: whatever comes after the move, a customer's orders and impressions count in metrics and profile caps as they do without a move.
 //! An order is in the reports of the cluster that has heard of it first.
 
+mod later_summaries;
+mod repeats;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -22,7 +25,7 @@ const OFFERS: [&str; 2] = ["bike", "kit"];
 const TOTALS: [i64; 3] = [1, 10, 100];
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Call {
+enum Call {
     Outcome(&'static str),
     NamedOrder,
     OrderWithCoupon,
@@ -34,15 +37,15 @@ pub(super) enum Call {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Step {
-    pub(super) call: Call,
-    pub(super) customer: &'static str,
-    pub(super) offer: &'static str,
-    pub(super) total: i64,
+struct Step {
+    call: Call,
+    customer: &'static str,
+    offer: &'static str,
+    total: i64,
 }
 
 impl Step {
-    pub(super) fn draw(choices: &mut Choices<'_>) -> Step {
+    fn draw(choices: &mut Choices<'_>) -> Step {
         let calls = [
             Call::Outcome("impression"),
             Call::Outcome("click"),
@@ -64,12 +67,12 @@ impl Step {
         }
     }
 
-    pub(super) fn is_purchase(self) -> bool {
+    fn is_purchase(self) -> bool {
         matches!(self.call, Call::NamedOrder | Call::OrderWithCoupon | Call::PlainOrder)
     }
 
     /// Sends the call, and returns its answer.
-    pub(super) async fn send(self, shop: &Shop) -> Value {
+    async fn send(self, shop: &Shop) -> Value {
         let Step { customer, offer, total, .. } = self;
         let order = total.to_string();
         let outcome = |name| json!({"customerId": customer, "offerId": offer, "outcome": name});
@@ -102,7 +105,7 @@ impl Step {
     }
 }
 
-pub(super) async fn open() -> Shop {
+async fn open() -> Shop {
     let shop = Shop::open().await;
     let cap = |key, scope, returns| json!({"key": key, "scope": scope, "limit": 99, "countOn": "conversion", "returnOnRefund": returns});
     let counting = |event| json!({"key": event, "scope": "profile", "limit": 99, "countOn": event});
@@ -136,7 +139,7 @@ pub(super) async fn open() -> Shop {
     shop
 }
 
-pub(super) async fn export(shop: &Shop) -> Vec<Value> {
+async fn export(shop: &Shop) -> Vec<Value> {
     let mut lines = Vec::new();
     for profile in all_items(&shop.node, "profiles?history=true&").await {
         let own = json!({"customerId": profile["customerId"]});
@@ -150,7 +153,7 @@ pub(super) async fn export(shop: &Shop) -> Vec<Value> {
 }
 
 /// Returns Ann's metrics, and the uses of her profile caps.
-pub(super) async fn counts(shop: &Shop) -> (Value, BTreeSet<String>) {
+async fn counts(shop: &Shop) -> (Value, BTreeSet<String>) {
     let stored = shop.get("profiles/ann/export").await;
 
     // A rolling counter keeps its old uses until the next one comes.
@@ -224,7 +227,7 @@ async fn check(steps: &[Step], cut: usize, delay: usize) {
     }
 }
 
-pub(super) fn lines(steps: &[Step]) -> Vec<String> {
+fn lines(steps: &[Step]) -> Vec<String> {
     steps.iter().map(|Step { call, customer, offer, total }| format!("{customer} {call:?} {offer} {total}")).collect()
 }
 
@@ -315,11 +318,11 @@ async fn a_redemption_that_was_written_to_both_clusters_under_an_alias_counts_on
 }
 
 /// Returns a history line with a redemption for order 10.
-pub(super) fn redemption_line(customer: &str) -> Value {
+fn redemption_line(customer: &str) -> Value {
     json!({"customerId": customer, "timestamp": "2026-05-30", "outcome": "redemption", "offerId": "bike", "orderId": "10"})
 }
 
-pub(super) fn refund_line(customer: &str) -> Value {
+fn refund_line(customer: &str) -> Value {
     with(redemption_line(customer), json!({"timestamp": "2026-05-31", "refundId": "r", "value": -1}))
 }
 
@@ -364,7 +367,7 @@ async fn an_export_has_a_refunded_import_of_a_redemption_beside_a_merged_live_on
     assert_eq!(counts(&new).await, counts(&old).await);
 }
 
-pub(super) async fn redeemed(shop: &Shop) -> Value {
+async fn redeemed(shop: &Shop) -> Value {
     counts(shop).await.0["redeemed"].take()
 }
 

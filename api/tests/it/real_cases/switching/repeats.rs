@@ -10,14 +10,14 @@ use proffer_fuzz::{Choices, soak};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Shop;
-use super::refunds::with;
-use super::switching::{Call, Step, counts, export, lines, open, redeemed, redemption_line, refund_line};
+use super::{Call, Step, counts, export, lines, open, redeemed, redemption_line, refund_line};
+use crate::real_cases::Shop;
+use crate::real_cases::refunds::with;
 
-const DAY: Duration = Duration::from_secs(86_400);
+pub(super) const DAY: Duration = Duration::from_secs(86_400);
 
 /// Returns Ann's metrics and the uses of her running caps, apart from impressions. A repeat implies none.
-async fn order_counts(shop: &Shop) -> (Value, BTreeSet<String>) {
+pub(super) async fn order_counts(shop: &Shop) -> (Value, BTreeSet<String>) {
     // A write drops the counters of past periods.
     shop.report("respond", json!({"customerId": "ann", "offerId": "A", "outcome": "click"})).await;
 
@@ -133,7 +133,7 @@ fn order_line(value: i32) -> Value {
         "value": value, "reportedBy": "server"})
 }
 
-async fn spent(shop: &Shop) -> Value {
+pub(super) async fn spent(shop: &Shop) -> Value {
     counts(shop).await.0["spent"].take()
 }
 
@@ -201,30 +201,6 @@ async fn a_repeated_redemption_ends_no_hold_of_another_cart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repeat_leaves_with_its_line_if_a_later_export_has_the_order_in_a_summary() {
-    let [old, new] = [open().await, open().await];
-    let order = Step { call: Call::NamedOrder, customer: "ann", offer: "bike", total: 10 };
-    order.send(&old).await;
-    [&old, &new].iter().for_each(|shop| shop.node.clock.advance(399 * DAY));
-    new.import(json!({"history": export(&old).await})).await;
-    order.send(&new).await;
-    Step { offer: "kit", ..order }.send(&new).await;
-
-    [&old, &new].iter().for_each(|shop| shop.node.clock.advance(2 * DAY));
-    let (metrics, caps) = order_counts(&old).await;
-    let history = export(&old).await;
-    assert!(history.iter().all(|line| line["orderId"].is_null()), "{history:#?}");
-
-    new.import(json!({"history": history})).await;
-    let moved = order_counts(&new).await;
-    assert_eq!(moved.0["spent"], metrics["spent"]);
-
-    // No summary has the further offer.
-    assert_eq!(Vec::from_iter(&moved.1 - &caps), [r#""kit" "all" 1"#, r#""kit" "standing" 1"#]);
-    assert!(caps.is_subset(&moved.1), "{moved:?}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_order_that_comes_again_after_the_removal_of_its_line_counts_in_reports_with_its_code() {
     let shop = open().await;
     let step = |call| Step { call, customer: "ann", offer: "kit", total: 10 };
@@ -242,22 +218,30 @@ async fn an_order_that_comes_again_after_the_removal_of_its_line_counts_in_repor
     assert_eq!(order_counts(&shop).await, before);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_pages_repeat_counts_only_without_its_line() {
-    let shop = open().await;
+/// Creates a site that may report orders, and returns Ann's token for it.
+async fn open_site(shop: &Shop) -> Value {
     shop.activity().await;
     let site = json!({"name": "Web", "kind": "proffer", "siteKey": "web", "slots": [{"activityId": "Start"}],
         "allowedOrigins": ["https://shop.example"], "trackedEvents": [{"event": "Order Completed"}]});
     shop.post("sites", site).await;
-    shop.import(json!({"history": [order_line(80)]})).await;
+    shop.post("sites/Web/customer-tokens", json!({"customerId": "ann"})).await["token"].take()
+}
 
-    let token = shop.post("sites/Web/customer-tokens", json!({"customerId": "ann"})).await["token"].take();
-    let properties = json!({"order_id": "10", "total": 95});
+async fn track_from_page(shop: &Shop, token: Value, properties: Value) {
     let message = json!({"type": "track", "event": "Order Completed", "userId": token, "properties": properties});
     let body = json!({"writeKey": "web", "batch": [message]});
     let request = Request::post("/v1/batch").header("Origin", "https://shop.example");
     let reply = shop.node.send(request.body(body.to_string().into()).unwrap()).await;
     assert_eq!(reply.json()["rejected"], json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pages_repeat_counts_only_without_its_line() {
+    let shop = open().await;
+    let token = open_site(&shop).await;
+    shop.import(json!({"history": [order_line(80)]})).await;
+
+    track_from_page(&shop, token, json!({"order_id": "10", "total": 95})).await;
     assert_eq!(spent(&shop).await, 80);
 
     remove(&shop, &[order_line(80)]).await;
@@ -457,5 +441,48 @@ async fn a_refund_after_a_move_lowers_a_metric_in_which_a_live_event_has_outrank
     for shop in [&old, &new] {
         shop.report("events", event("refund", -40)).await;
         assert_eq!(order_counts(shop).await.0["bought"], 25);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pages_coupon_takes_no_global_unit_for_an_order_that_the_exporter_has_heard_from_a_page() {
+    for (reported_by, expected) in [(json!(null), 1), (json!("page"), 0)] {
+        let shop = open().await;
+        let token = open_site(&shop).await;
+        shop.post("creatives", json!({"name": "kit", "offerId": "kit", "channelId": "web", "status": "active"})).await;
+        shop.import(json!({"history": [with(order_line(80), json!({"reportedBy": reported_by}))]})).await;
+        shop.post("recommend", json!({"customerId": "ann", "channel": "web", "limit": 9})).await;
+
+        shop.node.clock.advance(Duration::from_secs(1));
+        track_from_page(&shop, token, json!({"order_id": "10", "total": 80, "coupon": "kit"})).await;
+        assert_eq!(shop.get("offers/kit/budget?consistency=linearizable").await["spent"], expected, "{reported_by}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_coupon_that_waits_again_keeps_its_outcome_window() {
+    let step = |call| Step { call, customer: "ann", offer: "kit", total: 10 };
+    let [shop, alone] = [open().await, open().await];
+    let history = [with(order_line(10), json!({"timestamp": "2026-06-01T12:00:00Z"}))];
+    for shop in [&shop, &alone] {
+        shop.post("recommend", json!({"customerId": "lead", "channel": "web", "limit": 9})).await;
+        step(Call::Outcome("click")).send(shop).await;
+        shop.node.clock.advance(Duration::from_secs(1));
+    }
+
+    shop.import(json!({"history": history})).await;
+    step(Call::OrderWithCoupon).send(&shop).await;
+    remove(&shop, &history).await;
+    step(Call::PlainOrder).send(&shop).await;
+    step(Call::OrderWithCoupon).send(&alone).await;
+
+    // Only an outcome that is still in its window can join the decision of a merged id.
+    for shop in [&shop, &alone] {
+        shop.node.clock.advance(DAY);
+        step(Call::Merge).send(shop).await;
+
+        let rows = shop.get("reports?groupBy=channel").await["items"].take();
+        let converted = Vec::from_iter(rows.as_array().unwrap().iter().filter(|row| row["conversions"] == 1));
+        assert_eq!(converted[0]["channelId"], shop.get("channels/web").await["id"], "{rows}");
     }
 }

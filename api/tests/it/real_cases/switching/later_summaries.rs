@@ -1,0 +1,197 @@
+//! A later export has only a summary of orders that an earlier one has listed (docs/adr/0083).
+//!
+//! Law: such an import neither loses a live call nor counts a record twice. Where it cannot tell, it is refused.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::repeats::{DAY, order_counts, spent};
+use super::{Call, Step, export, open};
+use crate::real_cases::Shop;
+
+const HISTORY_DAYS: u32 = 400;
+
+fn step(call: Call) -> Step {
+    Step { call, customer: "ann", offer: "bike", total: 10 }
+}
+
+fn pass(shops: &[Shop], time: Duration) {
+    shops.iter().for_each(|shop| shop.node.clock.advance(time));
+}
+
+async fn send_order(shop: &Shop, customer: &str, value: i32) {
+    let order = json!({"customerId": customer, "offerId": "bike", "outcome": "conversion", "orderId": "10", "conversionValue": value});
+    shop.report("respond", order).await;
+}
+
+fn without_summaries(mut history: Vec<Value>) -> Vec<Value> {
+    history.retain(|line| line["summary"].is_null() && line["empty"].is_null());
+    history
+}
+
+/// A call about order 10.
+#[derive(Clone, Copy, Debug)]
+enum Later {
+    Step(Step),
+    LargerValue,
+    PartialRefund,
+}
+
+impl Later {
+    async fn send(self, shop: &Shop) {
+        match self {
+            Later::Step(step) => _ = step.send(shop).await,
+            Later::LargerValue => send_order(shop, "ann", 12).await,
+            Later::PartialRefund => {
+                let refund =
+                    json!({"customerId": "ann", "type": "refund", "orderId": "10", "refundId": "part", "value": -3});
+                shop.report("events", refund).await;
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_summary_replaces_an_order_only_if_no_live_call_has_added_to_it() {
+    let cases = [
+        (Later::Step(step(Call::NamedOrder)), false),
+        (Later::LargerValue, true),
+        (Later::PartialRefund, true),
+        (Later::Step(step(Call::FullRefund)), true),
+        (Later::Step(Step { offer: "kit", ..step(Call::NamedOrder) }), true),
+    ];
+
+    for ((call, is_refused), is_sent_to_both) in cases.into_iter().flat_map(|case| [(case, false), (case, true)]) {
+        let shops = [open().await, open().await];
+        let [old, new] = &shops;
+        step(Call::NamedOrder).send(old).await;
+        pass(&shops, (HISTORY_DAYS - 1) * DAY);
+        new.import(json!({"history": export(old).await})).await;
+
+        call.send(new).await;
+        if is_sent_to_both {
+            call.send(old).await;
+        }
+        pass(&shops, 2 * DAY);
+        let expected = order_counts(new).await;
+
+        // A write drops the order that has expired.
+        order_counts(old).await;
+        let mut history = export(old).await;
+        assert!(history.iter().all(|line| line["orderId"].is_null()), "{history:#?}");
+        if is_refused {
+            let problem = new.refused("POST", "import", json!({"history": history})).await;
+            assert!(problem.contains("order \\\"10\\\"") && problem.contains("summaries"), "{problem}");
+            history = without_summaries(history);
+        }
+
+        new.import(json!({"history": history})).await;
+        assert_eq!(order_counts(new).await, expected, "{call:?}, sent to both: {is_sent_to_both}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_export_without_summaries_leaves_an_aged_order_to_which_a_live_call_has_added() {
+    let shops = [Shop::open().await, open().await];
+    let [old, new] = &shops;
+    let event = |name, value| json!({"customerId": "ann", "type": name, "orderId": "10", "value": value});
+    old.report("events", event("Order Completed", 80)).await;
+    pass(&shops, (HISTORY_DAYS - 1) * DAY);
+    new.import(json!({"history": export(old).await})).await;
+    new.report("events", event("refund", -30)).await;
+
+    // The exporter has no metric that counts the order.
+    pass(&shops, 2 * DAY);
+    old.report("respond", json!({"customerId": "ann", "offerId": "A", "outcome": "click"})).await;
+    let history = export(old).await;
+    assert!(history.iter().all(|line| line["orderId"].is_null() && line["summary"].is_null()), "{history:#?}");
+
+    new.import(json!({"history": history})).await;
+    assert_eq!(spent(new).await, 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_merge_of_an_id_is_refused_if_a_summary_may_have_its_changed_order() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
+    send_order(old, "lead", 80).await;
+    pass(&shops, (HISTORY_DAYS - 1) * DAY);
+    new.import(json!({"history": export(old).await})).await;
+    send_order(new, "lead", 120).await;
+
+    pass(&shops, 2 * DAY);
+    step(Call::Merge).send(old).await;
+    order_counts(old).await;
+    let problem = new.refused("POST", "import", json!({"history": export(old).await})).await;
+    assert!(problem.contains("order \\\"10\\\""), "{problem}");
+    assert_eq!(new.get("profiles/lead").await["metrics"]["spent"], 120);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_summary_is_refused_once_the_records_of_an_earlier_export_can_no_longer_be_removed() {
+    for (call, has_written) in
+        [Call::NamedOrder, Call::Outcome("impression")].into_iter().flat_map(|call| [(call, false), (call, true)])
+    {
+        let shops = [open().await, open().await];
+        let [old, new] = &shops;
+        step(call).send(old).await;
+        pass(&shops, DAY);
+        let trial = export(old).await;
+        new.import(json!({"history": trial})).await;
+
+        pass(&shops, (HISTORY_DAYS + 1) * DAY);
+        Step { total: 100, ..step(Call::PlainOrder) }.send(old).await;
+        if has_written {
+            order_counts(old).await;
+            order_counts(new).await;
+        }
+
+        let history = export(old).await;
+        let reply = new.node.call("POST", "/api/v1/import", &json!({"history": history}).to_string()).await;
+        if reply.status == 400 {
+            assert!(reply.json().to_string().contains("no summaries"), "{}", reply.json());
+            new.import(json!({"history": without_summaries(history)})).await;
+        }
+
+        // The earlier file still adds nothing.
+        new.import(json!({"history": trial})).await;
+        let metrics = async |shop: &Shop| shop.get("profiles/ann").await["metrics"].take();
+        assert_eq!(metrics(new).await, metrics(old).await, "{call:?}, after a write: {has_written}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_summary_is_refused_if_the_records_of_a_merged_id_can_no_longer_be_removed() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
+    send_order(old, "lead", 80).await;
+    new.import(json!({"history": export(old).await})).await;
+    for shop in &shops {
+        shop.node.clock.advance(DAY);
+        step(Call::Merge).send(shop).await;
+        shop.node.clock.advance(HISTORY_DAYS * DAY);
+        order_counts(shop).await;
+    }
+
+    new.refused("POST", "import", json!({"history": export(old).await})).await;
+    assert_eq!(spent(new).await, 80);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_summary_of_another_tenant_adds_to_an_order_that_a_live_call_has_changed() {
+    let shops = [open().await, open().await, open().await];
+    let [old, other, new] = &shops;
+    send_order(old, "ann", 80).await;
+    send_order(other, "ann", 5).await;
+    pass(&shops, (HISTORY_DAYS - 1) * DAY);
+    new.import(json!({"history": export(old).await})).await;
+    Later::PartialRefund.send(new).await;
+
+    pass(&shops, 2 * DAY);
+    order_counts(other).await;
+    let mut history = export(other).await;
+    history.iter_mut().for_each(|line| line["exportedBy"] = json!("a third cluster"));
+    new.import(json!({"history": history})).await;
+    assert_eq!(spent(new).await, 82);
+}
