@@ -471,6 +471,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         Refusal::ProfileTooLarge
         | Refusal::ImportExpired
         | Refusal::ExportForgotten
+        | Refusal::ExportExpired
         | Refusal::OrderInSummary(_)
         | Refusal::NeedsSingleRows
         | Refusal::TooManyCodes

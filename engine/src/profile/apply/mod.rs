@@ -8,6 +8,7 @@ pub mod erasures;
 mod events;
 mod fact_quota;
 pub(super) mod generation;
+mod later_exports;
 mod linking;
 pub mod merging;
 pub mod opt_outs;
@@ -199,18 +200,23 @@ pub enum Refusal {
         /// The slot of that profile.
         slot: Slot,
     },
-    /// A line may repeat, change or summarize an exported record that can no longer be removed.
+    /// A line may repeat, change or summarize an exported record whose receipt had no room.
     #[error(
-        "this customer's history from an earlier export can no longer be replaced or changed, because it was too large \
-         under the quota factBytes, or was imported more than historySeconds ago; import only the records that are \
-         newer than that export, with no summaries or empty lines, or import everything into a new tenant"
+        "this customer's history from an earlier export was too large under the quota factBytes to be replaced or \
+         changed; import only the records that are newer than that export, with no summaries or empty lines, or import \
+         everything into a new tenant"
     )]
     ExportForgotten,
-    /// A later export has summarized the order with this id, to which a live call has added.
+    /// A line belongs to a later export than records that can no longer be replaced.
     #[error(
-        "a live call has added to this customer's order {0:?} from an earlier export, and the summaries of this export \
-         do not say whether they count that call; import only the records that are newer than that earlier export, with \
-         no summaries or empty lines"
+        "this customer's history from an earlier export was imported more than historySeconds ago, and can no longer be \
+         replaced; leave out the customer's lines, or import everything into a new tenant"
+    )]
+    ExportExpired,
+    /// An export's summaries may count a live call about the order with this id.
+    #[error(
+        "this tenant has had a live call about the customer's order {0:?}, and the export's summaries may count that \
+         call too; leave out the customer's summaries and empty lines, and the records from before an earlier export"
     )]
     OrderInSummary(String),
     /// A table of profiles has a row that needs a command of its own. The caller must send each row as a patch.

@@ -11,8 +11,7 @@ use crate::profile::apply::removed_lines::Succession;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords, Total};
 use crate::profile::ledger::event_log::EventFact;
-use crate::profile::ledger::fact_set::FactSet;
-use crate::profile::ledger::facts::{OrderFacts, Source};
+use crate::profile::ledger::facts::{Fact, OrderFacts, Source};
 use crate::profile::ledger::readings::{Export, Progress};
 use crate::profile::ledger::receipts::{Effects, Guess, Receipt, Receipts, Stored};
 use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile};
@@ -38,6 +37,8 @@ impl<L: StateReader> Draft<'_, L> {
         let id = ProfileId { tenant: past.tenant.clone(), customer: past.customer.clone() };
         let mut profile = self.open_active(&id)?;
         let keeps_readings = !profile.receipts_mut().is_empty() || past.records.iter().any(|record| record.had_history);
+        profile.interactions.get_or_insert_default().check_earlier_exports(past, self.now())?;
+
         let mut stale = Stale::default();
         let mut records = 0;
         for record in &past.records {
@@ -48,12 +49,7 @@ impl<L: StateReader> Draft<'_, L> {
             records += u32::from(self.import_record(&id, &mut profile, twin.as_ref().unwrap_or(record), &mut stale)?);
         }
 
-        let mut summaries = Vec::from_iter(past.records.iter().filter_map(PastRecord::summarized_reading));
-        summaries.dedup();
-        for (export, since) in summaries {
-            profile.interactions.get_or_insert_default().check_summaries(export, since)?;
-        }
-
+        profile.interactions.get_or_insert_default().check_summaries(past)?;
         if stale.progress == Progress::Replacement {
             self.remove_replaced(&mut profile, &mut stale);
         }
@@ -136,7 +132,9 @@ impl<L: StateReader> Draft<'_, L> {
         let mut is_new = false;
         if let Some(order) = record.order.as_deref() {
             // A receipt outlasts its order, so that an old file counts nothing again.
-            if known.is_some() && profile.order(order.hash).is_none() {
+            let is_report = !order.is_refund() && record.waits_until.is_none();
+            let has_record = |stored: OrderFacts| !is_report || stored.reports().any(Fact::is_line);
+            if known.is_some() && !profile.order(order.hash).is_some_and(has_record) {
                 return Ok(false);
             }
 
@@ -343,14 +341,6 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl PastRecord {
-    /// Returns the reading of an exported summary, and the time before which it counts records. The same goes for the
-    /// `empty` line of an id that had records, because a merge may have moved those into another id's summaries.
-    fn summarized_reading(&self) -> Option<(Export, Timestamp)> {
-        let export = self.export.filter(|export| self.had_history || export.kind == Export::SUMMARIES)?;
-        let position = self.position.as_ref().filter(|_| !self.is_deleted)?;
-        Some((export, position.since))
-    }
-
     /// Returns true if the record is an implied impression that a view or a merge has replaced.
     fn is_withdrawn_guess(&self, receipt: &Receipt) -> bool {
         let is_stored_nowhere = receipt.effects.as_ref().is_some_and(|effects| effects.stored == Stored::Nowhere);
@@ -412,18 +402,6 @@ impl Receipts {
 }
 
 impl Effects {
-    /// Returns the order that the record belongs to; `None` if it belongs to none, or if that has expired.
-    fn order(&self, orders: &FactSet) -> Option<OrderFacts> {
-        let Stored::Order(hash) = self.stored else { return None };
-        orders.get(hash)
-    }
-
-    /// Returns the time from which the record ages. An order ages as a whole, so its refunds leave with its first report.
-    fn start(&self, orders: &FactSet) -> Timestamp {
-        let first = |order: OrderFacts| order.facts.into_iter().find(|fact| !fact.message.repeats_import);
-        self.order(orders).and_then(first).map_or(self.at, |fact| fact.at)
-    }
-
     /// Adds the caps whose window holds the record.
     fn note_caps(&mut self, record: &PastRecord, now: Timestamp) {
         for (cap, window) in &record.caps {
@@ -509,32 +487,6 @@ impl InteractionHistory {
             effects.stored = Stored::Event(event.fingerprint());
         }
         true
-    }
-
-    /// Checks that the summaries of `export` can replace the records that earlier exports have listed for the time
-    /// before `since`. O(receipts).
-    ///
-    /// # Errors
-    /// Such a record can no longer be removed, or a live call has added to its order. A summary may or may not count that call.
-    fn check_summaries(&self, export: Export, since: Timestamp) -> Result<(), Refusal> {
-        if self.receipts.readings().have_permanent_records_for(export) {
-            return Err(Refusal::ExportForgotten);
-        }
-
-        for effects in self.receipts.indexed().filter_map(|(_, receipt)| receipt.effects) {
-            let Stored::Order(hash) = effects.stored else { continue };
-            let is_earlier = effects.export.is_some_and(|own| own.may_be_summarized_by(export));
-            if !is_earlier || since <= effects.start(&self.orders) {
-                continue;
-            }
-
-            match self.orders.get(hash) {
-                Some(order) if order.has_live_additions() => return Err(Refusal::OrderInSummary(order.id)),
-                None if !self.is_erased_order(hash) => return Err(Refusal::ExportForgotten),
-                Some(_) | None => {}
-            }
-        }
-        Ok(())
     }
 
     /// Finds the last positive outcome of each offer again, if it may have been one of the `removed`.

@@ -80,8 +80,8 @@ impl Export {
         self.source == later.source && self.at < later.at
     }
 
-    /// Returns true if the summaries of `later` may count these records. A merge at the exporter can move them to any id.
-    pub(crate) fn may_be_summarized_by(self, later: Export) -> bool {
+    /// Returns true if `later` is a later reading by the same tenant. A merge there can move these records to any id.
+    pub(crate) fn is_of_tenant_before(self, later: Export) -> bool {
         self.exporter == later.exporter && self.at < later.at
     }
 }
@@ -89,11 +89,6 @@ impl Export {
 impl Reading {
     fn export(&self) -> Export {
         Export { exporter: self.exporter, source: self.source, kind: Export::SUMMARIES, at: self.at }
-    }
-
-    /// Returns true if some of the reading's records can no longer be removed.
-    fn has_permanent_records(&self) -> bool {
-        self.has_expired || self.forgotten_until.is_some()
     }
 
     fn is_of(&self, export: Export) -> bool {
@@ -161,7 +156,7 @@ impl Readings {
         if reading.has(&(0..position.total)) {
             reading.is_complete = true;
             reading.kinds = Vec::new();
-            self.0.retain(|known| !is_earlier(known) || known.has_permanent_records());
+            self.0.retain(|known| !is_earlier(known) || known.has_expired || known.forgotten_until.is_some());
         }
         if has_earlier { Progress::Replacement } else { Progress::Line }
     }
@@ -190,9 +185,14 @@ impl Readings {
         }
     }
 
-    /// Returns true if the summaries of `later` may count records that can no longer be removed.
-    pub(crate) fn have_permanent_records_for(&self, later: Export) -> bool {
-        self.0.iter().any(|known| known.has_permanent_records() && known.export().may_be_summarized_by(later))
+    /// Returns true if a reading of the same tenant before `later` has records whose import is too old to be undone.
+    pub(crate) fn have_expired_before(&self, later: Export) -> bool {
+        self.0.iter().any(|known| known.has_expired && known.export().is_of_tenant_before(later))
+    }
+
+    /// Returns true if a reading of the same tenant before `later` has records without receipts.
+    pub(crate) fn have_forgotten_before(&self, later: Export) -> bool {
+        self.0.iter().any(|known| known.forgotten_until.is_some() && known.export().is_of_tenant_before(later))
     }
 
     /// Returns true if the profile may have the record of a line from the time `at`, although it has no receipt for it.

@@ -3,7 +3,7 @@
 //! Law: whatever comes after the move, a customer's orders and impressions count in metrics and profile caps as they do without a move.
 //! An order is in the reports of the cluster that has heard of it first.
 
-mod later_summaries;
+mod aged_records;
 mod repeats;
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! A later export has only a summary of orders that an earlier one has listed (docs/adr/0083).
+//! An export meets records that have aged, at the exporter or here (docs/adr/0083).
 //!
 //! Law: such an import neither loses a live call nor counts a record twice. Where it cannot tell, it is refused.
 
@@ -129,35 +129,65 @@ async fn the_merge_of_an_id_is_refused_if_a_summary_may_have_its_changed_order()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_summary_is_refused_once_the_records_of_an_earlier_export_can_no_longer_be_removed() {
-    for (call, has_written) in
-        [Call::NamedOrder, Call::Outcome("impression")].into_iter().flat_map(|call| [(call, false), (call, true)])
+async fn a_later_export_is_refused_once_the_records_of_an_earlier_one_can_no_longer_be_removed() {
+    for (call, days) in
+        [(Call::NamedOrder, 7), (Call::NamedOrder, HISTORY_DAYS), (Call::Outcome("impression"), HISTORY_DAYS)]
     {
         let shops = [open().await, open().await];
         let [old, new] = &shops;
+        new.set_quotas(json!({"historySeconds": days * 86_400})).await;
         step(call).send(old).await;
-        pass(&shops, DAY);
         let trial = export(old).await;
         new.import(json!({"history": trial})).await;
 
-        pass(&shops, (HISTORY_DAYS + 1) * DAY);
-        Step { total: 100, ..step(Call::PlainOrder) }.send(old).await;
-        if has_written {
-            order_counts(old).await;
-            order_counts(new).await;
+        Later::PartialRefund.send(old).await;
+        pass(&shops, (days + 1) * DAY);
+        old.report("events", json!({"customerId": "ann", "type": "Order Completed", "orderId": "new", "value": 5}))
+            .await;
+
+        // The first write drops what has expired.
+        for _ in 0..2 {
+            let expected = order_counts(new).await;
+            let problem = new.refused("POST", "import", json!({"history": export(old).await})).await;
+            assert!(problem.contains("historySeconds"), "{problem}");
+
+            // The earlier file still adds nothing.
+            new.import(json!({"history": trial})).await;
+            assert_eq!(order_counts(new).await, expected, "{call:?}, {days} days");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_line_of_an_expired_order_adds_nothing_although_a_refund_waits_for_that_order() {
+    let shop = open().await;
+    let history = [
+        json!({"customerId": "ann", "timestamp": "2026-05-01", "type": "Order Completed", "orderId": "10", "value": 80}),
+    ];
+    shop.import(json!({"history": history})).await;
+    shop.node.clock.advance((HISTORY_DAYS + 1) * DAY);
+    Later::PartialRefund.send(&shop).await;
+
+    shop.import(json!({"history": history})).await;
+    assert_eq!(spent(&shop).await, 80);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_summary_is_refused_if_it_may_count_an_order_that_was_sent_to_both_clusters() {
+    for call in [Call::NamedOrder, Call::Redemption] {
+        let shops = [open().await, open().await];
+        let [old, new] = &shops;
+        old.set_quotas(json!({"historySeconds": 7 * 86_400})).await;
+        for shop in &shops {
+            step(call).send(shop).await;
+        }
+        pass(&shops, 8 * DAY);
+        let expected = order_counts(old).await;
 
         let history = export(old).await;
-        let reply = new.node.call("POST", "/api/v1/import", &json!({"history": history}).to_string()).await;
-        if reply.status == 400 {
-            assert!(reply.json().to_string().contains("no summaries"), "{}", reply.json());
-            new.import(json!({"history": without_summaries(history)})).await;
-        }
-
-        // The earlier file still adds nothing.
-        new.import(json!({"history": trial})).await;
-        let metrics = async |shop: &Shop| shop.get("profiles/ann").await["metrics"].take();
-        assert_eq!(metrics(new).await, metrics(old).await, "{call:?}, after a write: {has_written}");
+        assert!(new.refused("POST", "import", json!({"history": history})).await.contains("order \\\"10\\\""));
+        new.import(json!({"history": without_summaries(history)})).await;
+        assert_eq!(order_counts(new).await, expected, "{call:?}");
     }
 }
 
