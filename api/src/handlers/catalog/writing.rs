@@ -216,12 +216,24 @@ pub(super) async fn write_rows(
 /// Builds the problem for a failed bulk write, including the rejected lines.
 pub fn part_written(error: proffer_cluster::Error, kind: Option<&str>, lines: &[Line]) -> Problem {
     let proffer_cluster::Error::Partial { applied, asked, refused, cause } = error else { return error.into() };
+    let number = |index: usize| lines.get(index).map_or(index + 1, |line| line.number);
+    let refusals = refused.into_iter().map(|(index, error)| (number(index), Problem::from(error)));
+    partly_refused((*cause).into(), (applied, asked), kind, refusals)
+}
+
+/// Builds the problem for a bulk write that has `applied` some of the `asked` lines. Each refusal has its line's number.
+pub fn partly_refused(
+    cause: Problem,
+    (applied, asked): (usize, usize),
+    kind: Option<&str>,
+    refusals: impl IntoIterator<Item = (usize, Problem)>,
+) -> Problem {
     let mut bad = BadLines::default();
     if let Some(kind) = kind {
         bad.of_kind(kind);
     }
-    for (index, error) in refused {
-        bad.add(lines.get(index).map_or(index + 1, |line| line.number), Problem::from(error).into_faults());
+    for (number, problem) in refusals {
+        bad.add(number, problem.into_faults());
     }
-    Problem::Partial { cause: Box::new((*cause).into()), applied, asked, lines: bad.into_listed(), stored: Vec::new() }
+    Problem::Partial { cause: Box::new(cause), applied, asked, lines: bad.into_listed(), stored: Vec::new() }
 }

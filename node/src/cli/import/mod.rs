@@ -146,7 +146,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
 
     if upload.faults.lines() > known && (rejected.is_some() || !upload.has_waiting_lines) {
         let path = rejected.with_context(|| {
-            format!("{}; all other lines were written, so correct the lines above and import them again", upload.faults)
+            format!("{}; all other lines were written, so follow the advice above for those lines", upload.faults)
         })?;
         keep_rejected(&client, path, (&sources[0], &parts), &upload).await?;
     }

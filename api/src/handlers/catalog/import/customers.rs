@@ -233,7 +233,7 @@ impl Plan {
             }
             Writes::OptOuts(opt_outs) => result.unchanged += write_opt_outs(ctx, opt_outs, kind, &lines).await?,
             Writes::History(planned) => {
-                result.unchanged = result.lines - history::write(ctx, planned, kind, &mut lines).await?;
+                result.unchanged = result.lines - history::write(ctx, planned, kind, &mut lines, result.lines).await?;
             }
             Writes::Rows(schema) => return write_rows(ctx, &schema, kind, &lines).await,
             Writes::Unchecked(_) => unreachable!("all lines are checked before the first write"),

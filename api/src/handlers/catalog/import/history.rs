@@ -1,6 +1,6 @@
 //! Plans the lines of an import of history (docs/adr/0071).
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -28,7 +28,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::import::moved_orders::MovedOrders;
-use crate::handlers::catalog::writing::part_written;
+use crate::handlers::catalog::writing::{part_written, partly_refused};
 use crate::handlers::customers::listing::exporter_id;
 use crate::handlers::decisions::orders::Reported;
 use crate::handlers::warnings;
@@ -54,7 +54,8 @@ pub(super) struct Planned {
     /// Warnings about the types of those events.
     pub(super) warnings: BTreeSet<String>,
     aliases: Vec<Alias>,
-    moved_orders: Vec<MovedOrders>,
+    /// The lines with `movedOrders`, by their numbers.
+    moved_orders: BTreeMap<usize, MovedOrders>,
 }
 
 /// An id that the exporter has merged into a customer.
@@ -101,12 +102,13 @@ pub(super) fn plan(
 }
 
 /// Writes the records of `lines`, and returns the number of lines that have changed something. Plans them again if the
-/// catalog has changed, because the same import may have created their offers.
+/// catalog has changed, because the same import may have created their offers. `total` includes the lines without a record.
 pub(super) async fn write(
     ctx: &RequestContext,
     mut planned: Planned,
     kind: Option<&str>,
     lines: &mut Vec<Line>,
+    total: usize,
 ) -> Result<usize, Problem> {
     let view = ctx.renewed()?.view;
     if planned.under.is_some_and(|under| under != view.revision) {
@@ -114,29 +116,67 @@ pub(super) async fn write(
         planned = plan(ctx, &view.catalog, lines, &mut bad, &|| ());
         bad.into_result()?;
     }
+
+    // Each of the remaining lines has one record.
+    lines.retain(|line| !planned.moved_orders.contains_key(&line.number));
     let written = ctx.handle().import_history(ctx.tenant(), planned.commands, ctx.deadline).await;
-    let mut changed = written.map_err(|error| part_written(error, kind, lines))?;
+    let mut changed = 0;
+    let mut refusals = BTreeMap::new();
+    let mut first_refusal = None;
+    match written {
+        Ok(records) => changed = records,
+        // One customer's refused lines must not keep the aliases of the others out.
+        Err(Error::Partial { applied, asked, refused, cause }) if applied + refused.len() == asked => {
+            let numbered = |(index, error): (usize, Error)| Some((lines.get(index)?.number, Problem::from(error)));
+            refusals.extend(refused.into_iter().filter_map(numbered));
+            first_refusal = Some(Problem::from(*cause));
+        }
+        Err(error) => return Err(part_written(error, kind, lines)),
+    }
 
-    // One refused merge must not keep the others from being made.
-    let mut failure = None;
-    for aliases in planned.aliases.chunks(MERGES_AT_ONCE) {
-        let merged = join_all(aliases.iter().map(|alias| alias.merge(ctx))).await;
-
-        // Concurrent merges of one person's ids can cancel each other, so a conflict gets a second try by itself.
-        for (alias, result) in aliases.iter().zip(merged) {
-            let result = if let Err(Problem::Conflict { .. }) = result { alias.merge(ctx).await } else { result };
-            changed += usize::from(matches!(result, Ok(true)));
-            failure = failure.or(result.err());
+    planned.aliases.retain(|alias| !refusals.contains_key(&alias.line));
+    let mut failures = Vec::new();
+    for (number, result) in link_ids(ctx, &planned.aliases, &planned.moved_orders).await {
+        match result {
+            Ok(is_new) => changed += usize::from(is_new),
+            Err(problem) if problem.retryable() => return Err(problem),
+            Err(problem) => failures.push((number, problem)),
         }
     }
 
-    // These come after the merges, so that the orders of an alias follow its person.
-    for some in planned.moved_orders.chunks(MERGES_AT_ONCE) {
-        let imported = join_all(some.iter().map(|orders| orders.import(ctx))).await;
-        changed += imported.iter().filter(|result| matches!(result, Ok(true))).count();
-        failure = failure.or(imported.into_iter().find_map(Result::err).map(Problem::from));
+    let Some(cause) = first_refusal else {
+        return failures.into_iter().next().map_or(Ok(changed), |(_, problem)| Err(problem));
+    };
+    refusals.extend(failures);
+    Err(partly_refused(cause, (total - refusals.len(), total), kind, refusals))
+}
+
+/// Merges the aliases, and then imports the moved orders, so that those of an alias follow its person. Returns the number
+/// of each line, and whether it has changed something. One refused line does not keep the others out.
+async fn link_ids(
+    ctx: &RequestContext,
+    aliases: &[Alias],
+    moved_orders: &BTreeMap<usize, MovedOrders>,
+) -> Vec<(usize, Result<bool, Problem>)> {
+    let mut results = Vec::new();
+    for some in aliases.chunks(MERGES_AT_ONCE) {
+        let merged = join_all(some.iter().map(|alias| alias.merge(ctx))).await;
+
+        // Concurrent merges of one person's ids can cancel each other, so a conflict gets a second try by itself.
+        for (alias, result) in some.iter().zip(merged) {
+            let result = if let Err(Problem::Conflict { .. }) = result { alias.merge(ctx).await } else { result };
+            results.push((alias.line, result));
+        }
     }
-    failure.map_or(Ok(changed), Err)
+
+    let moved_orders = Vec::from_iter(moved_orders);
+    for some in moved_orders.chunks(MERGES_AT_ONCE) {
+        let imported = join_all(some.iter().map(|(_, orders)| orders.import(ctx))).await;
+        for ((number, _), result) in some.iter().zip(imported) {
+            results.push((**number, result.map_err(Problem::from)));
+        }
+    }
+    results
 }
 
 impl Alias {
@@ -257,7 +297,7 @@ impl<'a> Planner<'a> {
                 skipped: 0,
                 warnings: BTreeSet::new(),
                 aliases: Vec::new(),
-                moved_orders: Vec::new(),
+                moved_orders: BTreeMap::new(),
             },
         }
     }
@@ -278,7 +318,7 @@ impl<'a> Planner<'a> {
         let catalog = self.catalog;
         let at = self.time(&line, faults);
         if !line.moved_orders.is_empty() {
-            self.planned.moved_orders.push(MovedOrders::read(line, at?.0, &self.exporter, faults)?);
+            self.planned.moved_orders.insert(number, MovedOrders::read(line, at?.0, &self.exporter, faults)?);
             return Some(());
         }
 

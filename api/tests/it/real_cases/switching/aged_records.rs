@@ -192,6 +192,34 @@ async fn a_summary_is_refused_if_it_may_count_an_order_that_was_sent_to_both_clu
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_refusal_of_one_customer_keeps_no_other_line_or_alias_out() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
+    old.set_quotas(json!({"historySeconds": 7 * 86_400})).await;
+    for shop in &shops {
+        send_order(shop, "cem", 80).await;
+    }
+    pass(&shops, 8 * DAY);
+    old.report("respond", json!({"customerId": "cem", "offerId": "A", "outcome": "click"})).await;
+    send_order(old, "lead", 5).await;
+    step(Call::Merge).send(old).await;
+
+    // A line without a record comes first, and must not shift the numbers of the refused lines.
+    let mut history = export(old).await;
+    history.sort_by_key(|line| !line["movedOrders"].is_array());
+    assert!(history[0]["movedOrders"].is_array(), "{history:#?}");
+    let body = json!({"history": history}).to_string();
+    let problem = new.node.call("POST", "/api/v1/import", &body).await.json();
+
+    // `proffer import` goes on only if all other lines were applied.
+    let refused = Vec::from_iter((1..=history.len()).filter(|number| history[number - 1]["customerId"] == "cem"));
+    let listed = Vec::from_iter(problem["lines"].as_array().into_iter().flatten().map(|bad| &bad["line"]));
+    assert_eq!(json!(listed), json!(refused), "{problem}");
+    assert_eq!(problem["applied"], history.len() - refused.len(), "{problem}");
+    assert_eq!(new.get("profiles/lead").await["metrics"]["spent"], 5);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_summary_is_refused_if_the_records_of_a_merged_id_can_no_longer_be_removed() {
     let shops = [open().await, open().await];
     let [old, new] = &shops;
