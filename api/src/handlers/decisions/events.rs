@@ -8,7 +8,9 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::measuring::{EventRequest, NUMBER_MAX};
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::orders::{Reported, WAITING_REFUND, is_waiting_refund, refuse_null_refund};
+use crate::handlers::decisions::orders::{
+    Reported, WAITING_REFUND, check_refund_event, is_waiting_refund, refuse_null_refund,
+};
 use crate::handlers::decisions::respond::{open, timestamp};
 use crate::handlers::warnings;
 use crate::problem::Problem;
@@ -106,6 +108,11 @@ pub(crate) async fn read(
             Err(_) => None,
         };
         (value, order) = Reported { decision_currency, ..reported }.read(catalog.settings(), key, &mut faults);
+    }
+
+    let has_currency = value.is_some_and(|value| value.currency.is_some());
+    if let Some(order) = order.as_ref().filter(|_| !has_currency) {
+        check_refund_event(catalog, &body.event_type.0, order, &mut faults);
     }
     Problem::check(faults)?;
 

@@ -1,11 +1,14 @@
 //! The fields that outcomes and events share: a value with its currency, an order, and a refund (docs/adr/0052).
 
+use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::expr::readable;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::CustomerId;
+use proffer_engine::model::metric::{Aggregation, BehavioralMetric};
 use proffer_engine::model::settings::Settings;
 use proffer_engine::model::settings::currency::{Amount, Currency};
+use proffer_engine::model::shop_event::{ShopEvent, letters};
 use proffer_engine::profile::command::measuring::micros;
 use proffer_engine::profile::ledger::facts::{Order, OrderReport, RefundId};
 use proffer_engine::value::{Members, Value};
@@ -42,6 +45,33 @@ pub(super) async fn is_waiting_refund(
         Some(order) if order.refund.is_some() => is_unknown_order(ctx, customer, &order.id).await,
         _ => Ok(false),
     }
+}
+
+/// Refuses an event that only its negative value makes a refund, unless that value is known to be money.
+/// It may be a number of points, for example.
+pub(crate) fn check_refund_event(catalog: &TenantCatalog, event_type: &str, order: &OrderReport, faults: &mut Faults) {
+    if matches!(order.refund, Some(RefundId::Key(_))) && !is_about_money(catalog, event_type) {
+        faults.add_at(
+            "value",
+            "is negative, and would refund that much of the order; if the event is a refund, give it a refundId; if its \
+             value is no money, leave out the orderId",
+        );
+    }
+}
+
+/// Returns true for the type of a purchase or a refund, and for one that a metric adds up with purchases.
+fn is_about_money(catalog: &TenantCatalog, event_type: &str) -> bool {
+    let is_purchase = |name: &str| catalog.settings().is_purchase(name);
+    let is_refund = ["refund", "return"].into_iter().any(|word| letters(event_type).eq(word.chars()))
+        || ShopEvent::of(event_type).is_some_and(ShopEvent::is_refund);
+
+    let adds_to_purchases = |metric: &BehavioralMetric| {
+        let mut names = metric.outcomes.iter().chain(&metric.events);
+        metric.aggregation == Aggregation::Sum
+            && metric.events.iter().any(|known| known == event_type)
+            && names.any(|name| is_purchase(name))
+    };
+    is_purchase(event_type) || is_refund || catalog.metrics().iter().any(|metric| adds_to_purchases(&metric.body))
 }
 
 /// The amount, currency, order id and refund id in the body of an outcome or event.

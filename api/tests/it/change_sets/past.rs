@@ -209,7 +209,11 @@ async fn a_metric_keeps_its_past_under_another_aggregation_or_a_shorter_window()
     }
 
     for (order, value, expected) in [("5", 1, 31), ("2", -40, 31), ("3", -5, 26)] {
-        shop.report("events", buy(order, value)).await;
+        let mut event = buy(order, value);
+        if value < 0 {
+            event["refundId"] = json!("part");
+        }
+        shop.report("events", event).await;
         assert_eq!(shop.get("profiles/ann").await["metrics"]["m"], expected);
     }
 

@@ -356,7 +356,7 @@ async fn an_orders_revenue_and_refunds_follow_it_to_the_proposition_that_a_merge
     shop.recommend("ann").await;
     shop.report("respond", with(outcome("1", 100), json!({"customerId": "lead"}))).await;
     shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
-    shop.report("events", event("1", -30)).await;
+    shop.report("events", with(event("1", -30), json!({"type": "refund"}))).await;
 
     let outcomes = records(&shop.node, "outcome").await;
     let revenue = |is_linked: bool| -> i64 {
@@ -419,7 +419,7 @@ async fn a_redemption_and_its_order_convert_once_whichever_comes_first() {
         assert_eq!(report(&shop, sums).await, [1, 1, 80, 1, 0], "{is_order_first}, {buyer}");
         assert_eq!(shop.get("profiles/ann").await["metrics"], json!({"large": 0, "spent": 80}));
 
-        shop.report("events", event("1", -80)).await;
+        shop.report("events", with(event("1", -80), json!({"type": "refund"}))).await;
         assert_eq!(report(&shop, ["revenue", "spend"]).await, [0, 0]);
     }
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use proffer_fuzz::{Choices, soak};
 use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::orders::export;
 use super::{NOTHING, Shop, names};
@@ -519,5 +521,90 @@ async fn the_routes_of_a_refund_may_split_it_differently_and_a_move_keeps_the_re
             }
             assert_eq!(old.get("reports").await["items"][0]["revenue"], expected);
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_further_refund_adds_only_itself_however_two_routes_have_split_the_earlier_ones() {
+    let shop = shop(json!([])).await;
+    let mut total = 0;
+    for seed in 0..soak(20) {
+        let bytes = [0, 1].map(|part| xxh3_128(format!("{seed} {part}").as_bytes()).to_le_bytes()).concat();
+        let mut choices = Choices::new(&bytes);
+        let order = seed.to_string();
+        let refund = async |is_event: bool, amount: usize| match is_event {
+            true => shop.report("events", with(event(&order, -(amount as i64)), json!({"type": "refund"}))).await,
+            false => shop.report("respond", outcome(&order, -(amount as i64))).await,
+        };
+        shop.report("respond", outcome(&order, 100)).await;
+
+        // Each route reports 6 in all.
+        let mut rests = [6, 6];
+        while rests != [0, 0] {
+            let is_event = rests[0] == 0 || rests[1] > 0 && choices.flag();
+            let rest = &mut rests[usize::from(is_event)];
+            let amount = 1 + choices.below(*rest);
+            *rest -= amount;
+            refund(is_event, amount).await;
+        }
+        total += 94;
+        assert_eq!(metrics(&shop).await["spent"], total, "seed {seed}");
+
+        for amount in 1..=6 {
+            let is_event = choices.flag();
+            total -= amount;
+            assert_ne!(refund(is_event, amount).await["repeat"], true, "seed {seed}");
+            assert_eq!(metrics(&shop).await["spent"], total, "seed {seed}");
+            assert_eq!(refund(!is_event, amount).await["repeat"], true, "seed {seed}");
+        }
+        assert_eq!(shop.get("reports").await["items"][0]["revenue"], total, "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_negative_number_of_points_refunds_no_order() {
+    let shop = shop(json!([])).await;
+    let typed = |name, order, value: i32| {
+        with(event(order, value), json!({"type": name, "idempotencyKey": format!("{order} {value}")}))
+    };
+    shop.post("events", typed("points", "1", 500)).await;
+    shop.refused("POST", "events", typed("points", "1", -200)).await;
+
+    shop.report("respond", outcome("1", 100)).await;
+    for name in ["points", "points returned"] {
+        assert!(shop.refused("POST", "events", typed(name, "1", -200)).await.contains("refundId"));
+
+        let line = with(event("1", -20), json!({"type": name, "id": "p", "timestamp": "2026-05-01"}));
+        assert!(shop.refused("POST", "import", json!({"history": [line]})).await.contains("refundId"));
+    }
+    assert_eq!(metrics(&shop).await["spent"], 100);
+
+    shop.post("events", with(typed("credit note", "1", -30), json!({"refundId": "r"}))).await;
+    shop.post("events", typed("return", "1", -20)).await;
+    assert_eq!(metrics(&shop).await["spent"], 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancellation_that_comes_again_after_a_move_keeps_its_turn() {
+    let shops = [shop(json!([])).await, shop(json!([])).await];
+    let [old, new] = &shops;
+    let pass_second = || shops.iter().for_each(|shop| shop.node.clock.advance(Duration::from_secs(1)));
+    for shop in &shops {
+        shop.post("behavioral-metrics", json!({"name": "refunded", "aggregation": "sum", "events": ["refund"]})).await;
+    }
+
+    let cancel = |customer| json!({"customerId": customer, "type": "refund", "orderId": "1", "refundId": "all"});
+    old.report("events", with(event("1", 100), json!({"type": "purchase"}))).await;
+    old.report("events", cancel("ann")).await;
+    pass_second();
+    new.import(json!({"history": export(old).await})).await;
+
+    for shop in &shops {
+        shop.report("respond", with(outcome("1", 100), json!({"customerId": "lead"}))).await;
+        shop.report("respond", with(outcome("1", -70), json!({"customerId": "lead", "refundId": "part"}))).await;
+        pass_second();
+        shop.report("events", cancel("lead")).await;
+        shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+        assert_eq!(shop.get("profiles/ann").await["metrics"]["refunded"], -100);
     }
 }

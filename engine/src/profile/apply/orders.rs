@@ -639,8 +639,9 @@ fn answer_to(fact: &Fact, is_known: bool, before: &OrderFacts, after: &OrderFact
 
     let balance = after.balance();
     let deduction = balance.deductions.iter().find(|deduction| deduction.refund == fact);
+    let is_copy = deduction.is_none() || balance.has_same_rest(&before.balance());
     Responded {
-        repeat: deduction.is_none() && balance.is_confirmed(),
+        repeat: is_copy && balance.is_confirmed(),
         exceeds_order: deduction.is_some_and(|deduction| deduction.exceeds_order),
         ..Responded::default()
     }

@@ -332,8 +332,15 @@ impl<'a> Balance<'a> {
         let is_outranked = |refund: &Fact| {
             reports.iter().any(|other| other.source > refund.source && other.refund_id() == refund.refund_id())
         };
-        let standing = reports.iter().copied().filter(|refund| !refund.message.is_copy && !is_outranked(refund));
-        let fitting = standing.filter_map(|refund| Some((self.requested(refund).ok()?, refund)));
+        let mut standing = reports.to_vec();
+        standing.retain(|refund| !refund.message.is_copy && !is_outranked(refund));
+
+        // A refund takes the turn of the line that it outranks, which decides how much it finds left.
+        standing.sort_dyn_by_key(|refund| {
+            let line = reports.iter().find(|known| known.is_line() && known.refund_id() == refund.refund_id());
+            line.map_or(refund.at, |line| line.at.min(refund.at))
+        });
+        let fitting = standing.into_iter().filter_map(|refund| Some((self.requested(refund).ok()?, refund)));
 
         // A metric may count the type of an event such as `refund`.
         let has_own_type =
@@ -365,6 +372,11 @@ impl<'a> Balance<'a> {
     /// Returns true if `refund` does not fit the order as a server or an import has reported it.
     fn rejects(&self, refund: &Fact) -> bool {
         self.is_confirmed() && self.requested(refund).is_err()
+    }
+
+    /// Returns true if the refunds leave as much of the order as they do in `other`.
+    pub(crate) fn has_same_rest(&self, other: &Balance<'_>) -> bool {
+        (self.left, self.stands) == (other.left, other.stands)
     }
 
     /// Returns true if `refund` has lowered or canceled the order.

@@ -6,6 +6,9 @@ use crate::collections::SortDyn;
 use crate::keys::{Micros, OfferKey};
 use crate::profile::ledger::facts::{Fact, RefundId};
 
+/// The number of an order's routes whose refunds a further route can have split differently. It bounds the search.
+const SPLIT_ROUTES_MAX: usize = 8;
+
 /// An event type, or an outcome type and its offer.
 type Way<'a> = (&'a str, Option<OfferKey>);
 
@@ -16,6 +19,8 @@ pub(super) struct Refund<'a> {
     pub(super) amount: Micros,
     /// The reports, each from another route. The first one stands for all.
     pub(super) reports: Vec<&'a Fact>,
+    /// The routes that have reported the same money in other parts.
+    split_by: BTreeSet<Way<'a>>,
 }
 
 impl<'a> Refund<'a> {
@@ -30,7 +35,16 @@ impl<'a> Refund<'a> {
     }
 
     fn has_way(&self, way: Way<'_>) -> bool {
-        self.reports.iter().any(|report| report.way() == way)
+        self.reports.iter().any(|report| report.way() == way) || self.split_by.contains(&way)
+    }
+
+    fn ways(&self) -> impl Iterator<Item = Way<'a>> {
+        self.reports.iter().map(|report| report.way()).chain(self.split_by.iter().copied())
+    }
+
+    /// Returns true if this refund has no `refundId`, and no report but one by the route `way`.
+    fn is_only_of(&self, way: Way<'_>) -> bool {
+        matches!(self.reports[..], [report] if report.way() == way) && self.given_id().is_none()
     }
 }
 
@@ -46,6 +60,8 @@ impl Fact {
 
 /// Groups the `reports` of an order's refunds, each with its amount, oldest first. Where one of several reports must stand
 /// for all, it is one for which `is_preferred` returns true.
+///
+/// Law: money that two routes have both reported counts once, however they have split it, and whatever is refunded later.
 pub(super) fn distinct<'a>(
     reports: impl Iterator<Item = (Micros, &'a Fact)>,
     is_preferred: impl Fn(&Fact) -> bool,
@@ -53,24 +69,20 @@ pub(super) fn distinct<'a>(
     let mut refunds: Vec<Refund<'a>> = Vec::new();
     let mut ways = BTreeSet::new();
     for (amount, report) in reports {
-        ways.insert((is_preferred(report), report.way()));
         match refunds.iter_mut().find(|known| known.is_repeated_by(amount, report)) {
             Some(known) => known.reports.push(report),
-            None => refunds.push(Refund { amount, reports: vec![report] }),
+            None => refunds.push(Refund { amount, reports: vec![report], split_by: BTreeSet::new() }),
         }
-    }
 
-    for &(_, way) in &ways {
-        let is_alone =
-            |refund: &Refund<'_>| refund.given_id().is_none() && refund.reports.len() == 1 && refund.has_way(way);
-        let own = sum(&refunds, is_alone);
-
-        // Two routes may split the same money differently.
-        let is_repeated = |&(_, other): &(bool, Way<'_>)| {
-            own == sum(&refunds, |refund| refund.has_way(other) && !refund.has_way(way))
-        };
-        if own > 0 && ways.iter().any(is_repeated) {
-            refunds.retain(|refund| !is_alone(refund));
+        // Of two routes, the one that is not preferred gives up its copies first.
+        let own = (is_preferred(report), report.way());
+        if ways.len() < SPLIT_ROUTES_MAX {
+            ways.insert(own);
+        }
+        for &other in ways.iter().filter(|other| other.1 != own.1) {
+            let [(_, first), (_, second)] = [own.min(other), own.max(other)];
+            remove_split_copies(&mut refunds, first, second);
+            remove_split_copies(&mut refunds, second, first);
         }
     }
 
@@ -78,6 +90,32 @@ pub(super) fn distinct<'a>(
     refunds
 }
 
-fn sum(refunds: &[Refund<'_>], is_counted: impl Fn(&Refund<'_>) -> bool) -> i128 {
-    refunds.iter().filter(|refund| is_counted(refund)).map(|refund| i128::from(refund.amount.0)).sum()
+/// Removes the first refunds that only the route `way` has reported, if they add up to the first ones of the route `other`.
+fn remove_split_copies<'a>(refunds: &mut Vec<Refund<'a>>, way: Way<'a>, other: Way<'a>) {
+    let is_original = |refund: &Refund<'_>| refund.has_way(other) && !refund.has_way(way);
+    let may_be_copy = |refund: &Refund<'_>| refund.is_only_of(way) && !refund.has_way(other);
+    let own_sums = running_sums(refunds, may_be_copy);
+    if own_sums.is_empty() {
+        return;
+    }
+
+    let other_sums = running_sums(refunds, is_original);
+    let find_match = |(last, sum): (usize, &i128)| Some((last + 1, other_sums.binary_search(sum).ok()? + 1));
+    let Some((copies, originals)) = own_sums.iter().enumerate().rev().find_map(find_match) else { return };
+
+    let copies = Vec::from_iter(refunds.extract_if(.., |refund| may_be_copy(refund)).take(copies));
+    let ways = BTreeSet::from_iter(copies.iter().flat_map(Refund::ways));
+    for original in refunds.iter_mut().filter(|refund| is_original(refund)).take(originals) {
+        original.split_by.extend(&ways);
+    }
+}
+
+/// Returns the sum of the first selected refund, that of the first two, and so on.
+fn running_sums(refunds: &[Refund<'_>], is_selected: impl Fn(&Refund<'_>) -> bool) -> Vec<i128> {
+    let mut sum = 0;
+    let add = |refund: &Refund<'_>| {
+        sum += i128::from(refund.amount.0);
+        sum
+    };
+    refunds.iter().filter(|refund| is_selected(refund)).map(add).collect()
 }

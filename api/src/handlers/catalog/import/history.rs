@@ -30,7 +30,7 @@ use crate::context::request::RequestContext;
 use crate::handlers::catalog::import::moved_orders::MovedOrders;
 use crate::handlers::catalog::writing::{part_written, partly_refused};
 use crate::handlers::customers::listing::exporter_id;
-use crate::handlers::decisions::orders::Reported;
+use crate::handlers::decisions::orders::{Reported, check_refund_event};
 use crate::handlers::warnings;
 use crate::limits::{MERGES_AT_ONCE, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
@@ -363,7 +363,7 @@ impl<'a> Planner<'a> {
             Some(converted) => converted_amount(&line, converted, faults),
             None => reported.amount(catalog.settings(), faults),
         };
-        let order = order_of(&line, faults);
+        let order = order_of(catalog, &line, faults);
         if line.withheld && matches!(kind, Some(EventKind::Event(_) | EventKind::Outcome("impression"))) {
             faults.add_at("withheld", "applies only to outcomes other than impressions; remove it");
         }
@@ -680,7 +680,7 @@ fn converted_amount(line: &PastLine, converted: f64, faults: &mut Faults) -> Opt
 }
 
 /// Returns the order that a line reports or refunds.
-fn order_of(line: &PastLine, faults: &mut Faults) -> Option<OrderReport> {
+fn order_of(catalog: &TenantCatalog, line: &PastLine, faults: &mut Faults) -> Option<OrderReport> {
     if line.refund_id.is_some() && line.order_id.is_none() {
         faults.add_at("orderId", "is required for a refund");
     }
@@ -698,5 +698,12 @@ fn order_of(line: &PastLine, faults: &mut Faults) -> Option<OrderReport> {
     if refund.is_some() && !is_negative && (line.value.is_some() || line.exported_by.is_none()) {
         faults.add_at("value", "must be negative in a refund");
     }
-    Some(OrderReport { id, refund, is_mention: false, lacks_currency: false })
+
+    // An exporter has checked its own refunds.
+    let order = OrderReport { id, refund, is_mention: false, lacks_currency: false };
+    let may_be_other_number = line.currency.is_none() && line.exported_by.is_none() && !line.deleted;
+    if let Some(event_type) = line.event_type.as_ref().filter(|_| may_be_other_number) {
+        check_refund_event(catalog, &event_type.0, &order, faults);
+    }
+    Some(order)
 }
