@@ -16,6 +16,12 @@ impl Settings {
     }
 }
 
+/// Returns true if an event of this type says that money for its order was given back.
+pub fn is_refund(name: &str) -> bool {
+    let is_standard = ["refund", "return"].into_iter().any(|word| letters(name).eq(word.chars()));
+    is_standard || ShopEvent::of(name).is_some_and(ShopEvent::is_refund)
+}
+
 /// An event with a meaning beyond behavioral metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShopEvent {

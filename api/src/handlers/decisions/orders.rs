@@ -8,7 +8,7 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::model::metric::{Aggregation, BehavioralMetric};
 use proffer_engine::model::settings::Settings;
 use proffer_engine::model::settings::currency::{Amount, Currency};
-use proffer_engine::model::shop_event::{ShopEvent, letters};
+use proffer_engine::model::shop_event::is_refund;
 use proffer_engine::profile::command::measuring::micros;
 use proffer_engine::profile::ledger::facts::{Order, OrderReport, RefundId};
 use proffer_engine::value::{Members, Value};
@@ -62,16 +62,15 @@ pub(crate) fn check_refund_event(catalog: &TenantCatalog, event_type: &str, orde
 /// Returns true for the type of a purchase or a refund, and for one that a metric adds up with purchases.
 fn is_about_money(catalog: &TenantCatalog, event_type: &str) -> bool {
     let is_purchase = |name: &str| catalog.settings().is_purchase(name);
-    let is_refund = ["refund", "return"].into_iter().any(|word| letters(event_type).eq(word.chars()))
-        || ShopEvent::of(event_type).is_some_and(ShopEvent::is_refund);
-
     let adds_to_purchases = |metric: &BehavioralMetric| {
         let mut names = metric.outcomes.iter().chain(&metric.events);
         metric.aggregation == Aggregation::Sum
             && metric.events.iter().any(|known| known == event_type)
             && names.any(|name| is_purchase(name))
     };
-    is_purchase(event_type) || is_refund || catalog.metrics().iter().any(|metric| adds_to_purchases(&metric.body))
+    is_purchase(event_type)
+        || is_refund(event_type)
+        || catalog.metrics().iter().any(|metric| adds_to_purchases(&metric.body))
 }
 
 /// The amount, currency, order id and refund id in the body of an outcome or event.
