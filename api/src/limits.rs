@@ -293,5 +293,9 @@ pub const SHARE_COUNTS_MAX: usize = 1 << 15;
 pub const CODES_PER_PAGE: usize = 10_000;
 /// Maximum number of orders in one line with `movedOrders` of an export.
 pub const MOVED_ORDERS_PER_LINE: usize = 100;
+/// Maximum number of `expiredOrders` in all summaries of one customer's export. Each summary has the same ones.
+pub const EXPIRED_ORDERS_PER_EXPORT: usize = 32_768;
+/// Maximum number of `expiredOrders` with a hash in one line of an export.
+pub const EXPIRED_ORDERS_PER_LINE: usize = 1_024;
 /// Number of aliases that an import of history merges at the same time.
 pub const MERGES_AT_ONCE: usize = 64;

@@ -16,6 +16,8 @@ pub const KNOWN_ORDER_BYTES: usize = 64 << 10;
 pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
 /// Number of a profile's orders from which web pages add none.
 pub const PAGE_ORDERS_PER_PROFILE: usize = 1_024;
+/// Maximum number of expired orders whose hashes a profile keeps. Any order from the time of the others is taken for one of them.
+pub const EXPIRED_ORDERS_PER_PROFILE: usize = 4_096;
 /// Maximum number of different reports and refunds of one order from one source.
 pub const FACTS_PER_ORDER: usize = 256;
 /// Number of past records, together with the caps and metrics that count them, at which one command is full.

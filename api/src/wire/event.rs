@@ -13,6 +13,7 @@ record! {
         /// The event type: a name that metrics match on.
         pub event_type: Name => "type",
         /// The event's amount, such as money, minutes or items. With an `orderId`, a negative value refunds that order.
+        /// Such an event needs a `refundId`, unless it has a `currency`, or its type is known to be about money.
         pub value: Option<f64> => "value" = None,
         /// The offer that the event is about, by id or exact name.
         pub offer_id: Option<Name> => "offerId" = None,

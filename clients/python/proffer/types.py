@@ -1783,6 +1783,11 @@ class ListedCode(TypedDict):
     state: str
 
 
+class ListedExpiredOrder(TypedDict):
+    hash: NotRequired[str | None]
+    reportedAt: str
+
+
 class ListedMovedOrder(TypedDict):
     expiresAt: str
     hash: str
@@ -4700,6 +4705,7 @@ class ListedRecord(TypedDict):
     currency: NotRequired[str | None]
     exemptCaps: NotRequired[list[str]]
     exemptMetrics: NotRequired[list[str]]
+    expiredOrders: NotRequired[list[ListedExpiredOrder]]
     exportPosition: str
     exportedAt: str
     exportedBy: str
@@ -5899,6 +5905,7 @@ class Export(TypedDict):
     earlierExposures: Earlier | None
     events: list[ExportedEvent]
     experiments: list[ExportedExperiment]
+    expiredOrders: NotRequired[list[ListedExpiredOrder]]
     exportedAt: str
     exposures: list[Shown]
     idempotencyKeys: list[Key]

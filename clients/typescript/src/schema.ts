@@ -4536,6 +4536,7 @@ export interface components {
             earlierExposures: components["schemas"]["Earlier"] | null;
             events: components["schemas"]["ExportedEvent"][];
             experiments: components["schemas"]["ExportedExperiment"][];
+            expiredOrders?: components["schemas"]["ListedExpiredOrder"][];
             exportedAt: string;
             exposures: components["schemas"]["Shown"][];
             idempotencyKeys: components["schemas"]["Key"][];
@@ -5288,6 +5289,10 @@ export interface components {
             customerId: string | null;
             state: string;
         };
+        ListedExpiredOrder: {
+            hash?: string | null;
+            reportedAt: string;
+        };
         ListedMovedOrder: {
             expiresAt: string;
             hash: string;
@@ -5320,6 +5325,7 @@ export interface components {
             currency?: string | null;
             exemptCaps?: string[];
             exemptMetrics?: string[];
+            expiredOrders?: components["schemas"]["ListedExpiredOrder"][];
             exportPosition: string;
             exportedAt: string;
             exportedBy: string;

@@ -582,7 +582,7 @@ impl Handle {
 }
 
 /// Returns true if a refused merge still shows that both ids are one person: a profile, a quota or the node's memory is full,
-/// or an erased order is in the way.
+/// or an erased order or an import is in the way.
 fn still_shares_opt_outs(error: &Error) -> bool {
     match error {
         Error::Unmergeable(reason) => matches!(
@@ -591,6 +591,8 @@ fn still_shares_opt_outs(error: &Error) -> bool {
                 | Unmergeable::TooMany
                 | Unmergeable::ChangesErasedOrder(_)
                 | Unmergeable::OrderErasedTwice
+                | Unmergeable::OrderExpired
+                | Unmergeable::RefusedExport(_)
         ),
         Error::Unavailable { reason, .. } => *reason == Refusal::MemoryLow.to_string(),
         // A page gets `Invalid` once it has used up its share of the target's links.

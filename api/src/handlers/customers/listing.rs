@@ -13,7 +13,7 @@ use proffer_engine::profile::apply::visitors::Visitors;
 use proffer_engine::profile::command::summary::{CapOwners, Reconciliation, RecordId};
 use proffer_engine::profile::ledger::event_log::EventBody;
 use proffer_engine::profile::ledger::facts::{Basis, Candidate, Fact, RefundId, Source};
-use proffer_engine::profile::ledger::readings::ExportPosition;
+use proffer_engine::profile::ledger::readings::{ExportPosition, MergedIds};
 use proffer_engine::profile::state::Profile;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -23,9 +23,10 @@ use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::customers::export::instant_of;
 use crate::handlers::customers::moved_orders::{self, ListedMovedOrders};
 use crate::handlers::customers::profiles::{Rows, Values, rows};
-use crate::limits::{LISTED_BYTES_MAX, PROFILES_READ_AT_ONCE};
+use crate::limits::{EXPIRED_ORDERS_PER_EXPORT, EXPIRED_ORDERS_PER_LINE, LISTED_BYTES_MAX, PROFILES_READ_AT_ONCE};
 use crate::problem::Problem;
 use crate::response::json_ok;
+use crate::wire::history::expired_orders::{self, ListedExpiredOrder};
 use crate::wire::history::summary::ListedSummary;
 use crate::wire::history::write_position;
 use crate::wire::value::Number;
@@ -154,6 +155,9 @@ struct ListedRecord<'a> {
     /// In place of a record: a total that the records do not explain, because some have aged or have lost their offer.
     #[serde(skip_serializing_if = "Option::is_none")]
     summary: Option<ListedSummary<'a>>,
+    /// With `summary`: the expired orders that the customer's summaries count.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    expired_orders: Vec<ListedExpiredOrder>,
 }
 
 /// The period in which a calendar cap counts a record.
@@ -303,9 +307,16 @@ fn history<'a>(
         line.exempt_metrics.extend(metrics.map(|row| &*row.body.name));
         line
     };
+
+    // Each summary names the orders, because an import may get any of them alone.
+    let expired = stored.interactions.as_ref().map(|history| history.orders_without_facts()).unwrap_or_default();
+    let limit = EXPIRED_ORDERS_PER_LINE.min(EXPIRED_ORDERS_PER_EXPORT / summaries.len().max(1));
+    let expired = expired_orders::write(&expired.shortened(limit));
     let summarize = |(index, (at, summary))| {
         let summary = Some(ListedSummary::of(catalog, summary)?);
-        Some((RecordId::Summary(index), ListedRecord { timestamp: iso(at), summary, ..ListedRecord::default() }))
+        let line =
+            ListedRecord { timestamp: iso(at), summary, expired_orders: expired.clone(), ..ListedRecord::default() };
+        Some((RecordId::Summary(index), line))
     };
 
     let summaries = summaries.into_iter().enumerate().filter_map(summarize);
@@ -318,7 +329,7 @@ fn history<'a>(
 }
 
 /// Numbers the records of a profile, kind by kind. The profile has all of its records from the time `since` on.
-fn set_positions(history: &mut [ListedRecord<'_>], since: Timestamp) {
+fn set_positions(history: &mut [ListedRecord<'_>], since: Timestamp, merged: Option<MergedIds>) {
     let total = history.len() as u32;
     let mut kinds = BTreeMap::<_, Vec<usize>>::new();
     for (index, record) in history.iter().enumerate() {
@@ -330,7 +341,8 @@ fn set_positions(history: &mut [ListedRecord<'_>], since: Timestamp) {
     for indexes in kinds.into_values() {
         kind = kind.end..kind.end + indexes.len() as u32;
         for (index, line) in indexes.into_iter().zip(kind.clone()) {
-            history[index].export_position = write_position(&ExportPosition { line, kind: kind.clone(), total, since });
+            let position = ExportPosition { line, kind: kind.clone(), total, since, merged };
+            history[index].export_position = write_position(&position);
         }
     }
 }
@@ -403,7 +415,7 @@ impl Export {
             merged_into: None,
             exported_by: &self.by,
             exported_at: at,
-            export_position: write_position(&ExportPosition { line: 0, kind: 0..1, total: 1, since }),
+            export_position: write_position(&ExportPosition { line: 0, kind: 0..1, total: 1, since, merged: None }),
         }
     }
 }
@@ -416,16 +428,20 @@ impl<'a> ListedProfile<'a> {
         now: Timestamp,
     ) -> Option<Self> {
         let profile = found.profile.as_ref().filter(|_| found.exists())?;
-        let since = now.plus_ms(-found.view.catalog.quotas().history_ms());
+
+        // Orders may have expired under a shorter history than today's.
+        let start = now.plus_ms(-found.view.catalog.quotas().history_ms());
+        let last_expired = profile.interactions.as_ref().and_then(|history| history.expired_orders.last());
+        let since = last_expired.map_or(start, |at| start.max(at.plus_ms(1)));
 
         let mut records = Vec::new();
         let mut empty_histories = Vec::new();
         if let Some(export) = export {
             records = history(&found.view.catalog, profile, export, now);
-            set_positions(&mut records, since);
+            let merges = profile.interactions.iter().map(|history| &history.merges);
+            set_positions(&mut records, since, MergedIds::of(merges.clone().flat_map(|merges| merges.joined())));
 
             // A merged id's line has the time of the merge, so it spares the records that the id has got since.
-            let merges = profile.interactions.iter().map(|history| &history.merges);
             let merged = merges.flat_map(|merges| merges.joined().map(|arrival| (arrival, merges.parent_of(arrival))));
             let merged = merged.map(|(arrival, parent)| EmptyHistory {
                 merged_into: arrival.is_alias.then_some(&parent.map_or(&found.customer, |parent| &parent.from).0),

@@ -1,9 +1,10 @@
 //! A line of an import of history.
 
+pub(crate) mod expired_orders;
 pub(crate) mod summary;
 
 use proffer_engine::model::settings::currency::Currency;
-use proffer_engine::profile::ledger::readings::ExportPosition;
+use proffer_engine::profile::ledger::readings::{ExportPosition, MergedIds};
 use proffer_engine::record;
 use proffer_engine::time::Timestamp;
 
@@ -84,6 +85,8 @@ record! {
         pub moved_orders: Vec<MovedOrderLine> => "movedOrders" = Vec::new(),
         /// Set by an export of profiles, with `movedOrders`: the customer who has those orders, if the export knows it.
         pub moved_to: Option<Customer> => "movedTo" = None,
+        /// Set by an export of profiles, with `summary`: the expired orders that the customer's summaries count.
+        pub expired_orders: Vec<ExpiredOrderLine> => "expiredOrders" = Vec::new(),
         /// True to remove the record that this line has imported before.
         pub deleted: bool => "deleted" = false,
     }
@@ -119,6 +122,16 @@ record! {
 }
 
 record! {
+    /// An expired order that the summaries of an export count.
+    pub struct ExpiredOrderLine {
+        /// The time of the order's first report.
+        pub reported_at: Name => "reportedAt",
+        /// A hash of the `orderId`, as 16 hex digits. Without it, the entry stands for all orders up to its time.
+        pub hash: Option<Name> => "hash" = None,
+    }
+}
+
+record! {
     /// A total for one metric, for one profile cap, or else of impressions for contact policies.
     pub struct PastSummary {
         /// The number of records. It must be 1 for a rolling window, which needs the time of each.
@@ -149,16 +162,25 @@ record! {
 }
 
 /// Returns the `exportPosition` of a line.
-pub(crate) fn write_position(ExportPosition { line, kind, total, since }: &ExportPosition) -> String {
-    format!("{line}/{}/{}/{total}/{}", kind.start, kind.end, since.0)
+pub(crate) fn write_position(ExportPosition { line, kind, total, since, merged }: &ExportPosition) -> String {
+    let merged = merged.map(|MergedIds { at, filter }| format!("/{}/{filter:x}", at.0)).unwrap_or_default();
+    format!("{line}/{}/{}/{total}/{}{merged}", kind.start, kind.end, since.0)
 }
 
 /// Parses the `exportPosition` of a line.
 pub(crate) fn parse_position(text: &str) -> Option<ExportPosition> {
-    let (numbers, since) = text.rsplit_once('/')?;
-    let numbers: Vec<u32> = numbers.split('/').map(|number| number.parse().ok()).collect::<Option<_>>()?;
-    let [line, start, end, total] = numbers[..] else { return None };
+    let parts = Vec::from_iter(text.split('/'));
+    let time = |part: &str| part.parse().ok().map(Timestamp);
+    let (&[line, start, end, total, since], rest) = parts.split_first_chunk()?;
+    let [Ok(line), Ok(start), Ok(end), Ok(total)] = [line, start, end, total].map(str::parse::<u32>) else {
+        return None;
+    };
+    let merged = match *rest {
+        [] => None,
+        [at, filter] => Some(MergedIds { at: time(at)?, filter: u64::from_str_radix(filter, 16).ok()? }),
+        _ => return None,
+    };
 
-    let position = ExportPosition { line, kind: start..end, total, since: Timestamp(since.parse().ok()?) };
+    let position = ExportPosition { line, kind: start..end, total, since: time(since)?, merged };
     (position.kind.contains(&line) && end <= total).then_some(position)
 }

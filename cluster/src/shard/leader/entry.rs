@@ -473,6 +473,8 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         | Refusal::ExportForgotten
         | Refusal::ExportExpired
         | Refusal::OrderInSummary(_)
+        | Refusal::ExpiredOrderInSummary
+        | Refusal::OrderExpired(_)
         | Refusal::NeedsSingleRows
         | Refusal::TooManyCodes
         | Refusal::Malformed(_)

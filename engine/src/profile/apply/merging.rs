@@ -11,6 +11,7 @@ use crate::codec::encoded_len;
 use crate::keys::{CustomerId, OptOut, Symbol, TenantId};
 use crate::limits::{ALIAS_END_RETRY_MS, MERGED_MS, PROFILE_TRANSFER_BYTES};
 use crate::profile::apply::draft::Draft;
+use crate::profile::apply::later_exports::check_merge;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
@@ -78,6 +79,21 @@ pub enum Unmergeable {
         /// The customer that the source was merged into.
         into: CustomerId,
     },
+    /// Both profiles may have counted an order that has expired in one of them.
+    #[error(
+        "both profiles may have counted the same order, and it has expired in one of them (historySeconds), so a merge \
+         would count it twice; if the other profile has only imported the order and still has it, import its lines \
+         again with \"deleted\": true, and then merge; otherwise the ids stay two customers; send opt-outs to both ids"
+    )]
+    OrderExpired,
+    /// The profile on this side has an export that may include the other's records, and cannot replace them.
+    #[error(
+        "the {0} profile has imported an export that may already count the other profile's history; import the \
+         export's summaries for the {0} again with \"deleted\": true, or all of its lines if the merge is still \
+         refused; then merge, and import what the profile lacks (see \"Refused exports\" in the reference of history); \
+         until then, send opt-outs to both ids"
+    )]
+    RefusedExport(MergeSide),
 }
 
 /// One of the two profiles of a merge.
@@ -462,6 +478,10 @@ impl<L: StateReader> Draft<'_, L> {
         target.adopt_erased_orders();
         if let Some(source) = &other.interactions {
             target.check_erased_orders(source).map_err(Refusal::Unmergeable)?;
+            let source_ids = Vec::from_iter(transfer.arrivals.iter().map(|arrival| &arrival.from).chain([&from]));
+            let target_ids = Vec::from_iter(target.merges.joined().map(|arrival| &arrival.from).chain([&id.customer]));
+            check_merge((&source_ids, source), (&target_ids, target), self.now()).map_err(Refusal::Unmergeable)?;
+
             target.take_back_orders(source, hash);
             let ids = self.digests_of_ids(&id, &target.merges);
             target.receive_opt_outs(source, &ids);

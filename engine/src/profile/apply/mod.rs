@@ -209,16 +209,31 @@ pub enum Refusal {
     ExportForgotten,
     /// A line belongs to a later export than records that can no longer be replaced.
     #[error(
-        "this customer's history from an earlier export was imported more than historySeconds ago, and can no longer be \
-         replaced; leave out the customer's lines, or import everything into a new tenant"
+        "this customer's history from an earlier export can no longer be replaced, because it was imported more than \
+         historySeconds ago, or one of its orders has expired here; import everything into a new tenant, or only the \
+         records that the profile lacks (see \"Refused exports\" in the reference of history)"
     )]
     ExportExpired,
-    /// An export's summaries may count a live call about the order with this id.
+    /// An export's summaries may count the order with this id, which the profile counts too.
     #[error(
-        "this tenant has had a live call about the customer's order {0:?}, and the export's summaries may count that \
-         call too; leave out the customer's summaries and empty lines, and the records from before an earlier export"
+        "this tenant has had a live call or another file's line about the customer's order {0:?}, and the export's \
+         summaries may count that too; leave out the customer's summaries and empty lines, and import only the records \
+         that the profile lacks (see \"Refused exports\" in the reference of history)"
     )]
     OrderInSummary(String),
+    /// An export's summaries may count an order that the profile has counted, and no longer has.
+    #[error(
+        "this tenant has counted an order of the customer that has expired since, and the export's summaries may count \
+         it too; leave out the customer's summaries and empty lines, and import only the records that the profile lacks \
+         (see \"Refused exports\" in the reference of history)"
+    )]
+    ExpiredOrderInSummary,
+    /// A line may report the expired order with this id.
+    #[error(
+        "a line for this customer may count the order {0:?} again, which has expired here (historySeconds) or is in an \
+         imported summary; leave out the lines of that order, and import the customer's other lines again"
+    )]
+    OrderExpired(String),
     /// A table of profiles has a row that needs a command of its own. The caller must send each row as a patch.
     #[error("the rows of this table must be written one by one")]
     NeedsSingleRows,

@@ -11,6 +11,7 @@ use crate::profile::apply::removed_lines::Succession;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords, Total};
 use crate::profile::ledger::event_log::EventFact;
+use crate::profile::ledger::expired_orders::OrderMark;
 use crate::profile::ledger::facts::{Fact, OrderFacts, Source};
 use crate::profile::ledger::readings::{Export, Progress};
 use crate::profile::ledger::receipts::{Effects, Guess, Receipt, Receipts, Stored};
@@ -41,15 +42,20 @@ impl<L: StateReader> Draft<'_, L> {
 
         let mut stale = Stale::default();
         let mut records = 0;
+        let mut summaries = Vec::new();
         for record in &past.records {
             let twin = profile
                 .receipts_mut()
                 .twin_of(record.digest, record.scope)
                 .map(|digest| PastRecord { digest, ..record.clone() });
-            records += u32::from(self.import_record(&id, &mut profile, twin.as_ref().unwrap_or(record), &mut stale)?);
+            let record = twin.as_ref().unwrap_or(record);
+            if self.import_record(&id, &mut profile, record, past.history_ms, &mut stale)? {
+                records += 1;
+                summaries.extend(record.export.filter(|_| !record.is_deleted && !record.summarized.is_empty()));
+            }
         }
 
-        profile.interactions.get_or_insert_default().check_summaries(past)?;
+        profile.interactions.get_or_insert_default().check_summaries(past, &summaries)?;
         if stale.progress == Progress::Replacement {
             self.remove_replaced(&mut profile, &mut stale);
         }
@@ -93,6 +99,7 @@ impl<L: StateReader> Draft<'_, L> {
         id: &ProfileId,
         profile: &mut Profile,
         record: &PastRecord,
+        history_ms: i64,
         stale: &mut Stale,
     ) -> Result<bool, Refusal> {
         if profile.receipts_mut().is_forgotten_repeat(record, self.now())? {
@@ -107,9 +114,15 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         if let Some(export) = record.export {
-            let Some(progress) = profile.receipts_mut().admit(record, export, self.now(), stale) else {
+            let receipts = profile.receipts_mut();
+            let note = |position| receipts.readings_mut().note(export, position, history_ms);
+            let progress = record.position.as_ref().map_or(Progress::None, note);
+            stale.progress = stale.progress.max(progress);
+
+            if !receipts.admit(record, export, self.now()) {
                 return Ok(false);
-            };
+            }
+            receipts.readings_mut().note_summarized(export, &record.summarized);
             if record.is_empty_history {
                 return Ok(progress == Progress::Replacement || progress == Progress::Line && record.had_history);
             }
@@ -136,6 +149,12 @@ impl<L: StateReader> Draft<'_, L> {
             let has_record = |stored: OrderFacts| !is_report || stored.reports().any(Fact::is_line);
             if known.is_some() && !profile.order(order.hash).is_some_and(has_record) {
                 return Ok(false);
+            }
+            if is_report && !order.id.is_empty() {
+                let mark = OrderMark { hash: order.hash, at };
+                if profile.interactions.get_or_insert_default().has_counted_for_good(mark, record.export) {
+                    return Err(Refusal::OrderExpired(order.id.to_string()));
+                }
             }
 
             let recorded = self.import_order(id, profile, (record, order), at)?;
@@ -385,19 +404,15 @@ impl Receipts {
         if is_known && !record.is_deleted { Ok(true) } else { Err(Refusal::ExportForgotten) }
     }
 
-    /// Notes the line of an export, and returns its effect on that export; `None` if a later export has replaced it.
-    fn admit(&mut self, record: &PastRecord, export: Export, now: Timestamp, stale: &mut Stale) -> Option<Progress> {
-        let position = record.position.as_ref();
-        let progress = position.map_or(Progress::None, |position| self.readings_mut().note(export, position));
-        stale.progress = stale.progress.max(progress);
-
+    /// Passes the line's receipt on to its `export`. Returns false if a later export has replaced the line.
+    fn admit(&mut self, record: &PastRecord, export: Export, now: Timestamp) -> bool {
         let known = self.get(record.digest, record.at).and_then(|receipt| receipt.effects?.export);
         if known.is_some_and(|known| export.precedes(known)) || self.readings().replace(export, record.counts_at(now)) {
-            return None;
+            return false;
         }
 
         self.renew(record.digest, export, now);
-        Some(progress)
+        true
     }
 }
 

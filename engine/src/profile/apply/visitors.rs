@@ -173,6 +173,7 @@ impl InteractionHistory {
             older_until: _,
             impression_values: _,
             answered: _,
+            expired_orders: _,
             lapsed: _,
             due: _,
             // These describe the visitor.

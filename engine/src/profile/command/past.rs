@@ -18,6 +18,7 @@ use crate::profile::command::planning::counted_event;
 use crate::profile::command::summary::{Exemptions, Summary};
 use crate::profile::command::{CountEvent, Counted};
 use crate::profile::ledger::event_log::EventBody;
+use crate::profile::ledger::expired_orders::ExpiredOrders;
 use crate::profile::ledger::facts::{Basis, Claim, Order, OrderReport, Source};
 use crate::profile::ledger::readings::{Export, ExportPosition};
 use crate::profile::ledger::receipts::plain_digest;
@@ -27,6 +28,9 @@ use crate::profile::state::view::Instant;
 use crate::profile::state::{Exposure, OutcomeRecord};
 use crate::time::{CalendarFrame, DAY_MS, Day, Span, Timestamp};
 use crate::value::Members;
+
+/// The number of a summary's expired orders that take as much room in a command as one record.
+const EXPIRED_ORDERS_PER_PART: usize = 16;
 
 /// One line of a history, with names resolved to keys.
 #[derive(Clone, Debug)]
@@ -122,8 +126,10 @@ impl PastRecords {
 
     /// Returns true if the command is small enough to take another record. O(records).
     pub fn has_room(&self) -> bool {
-        self.records.iter().map(|record| 1 + record.caps.len() + record.feeds.len()).sum::<usize>()
-            < PAST_PARTS_PER_COMMAND
+        let parts = |record: &PastRecord| {
+            1 + record.caps.len() + record.feeds.len() + record.summarized.listed().len() / EXPIRED_ORDERS_PER_PART
+        };
+        self.records.iter().map(parts).sum::<usize>() < PAST_PARTS_PER_COMMAND
     }
 }
 
@@ -159,6 +165,8 @@ pub struct PastRecord {
     pub(crate) waits_until: Option<Timestamp>,
     /// True if the line has a [redeemer](PastRequest::redeemer).
     pub(crate) names_redeemer: bool,
+    /// For the summary of an export: the orders that the export's summaries count.
+    pub summarized: ExpiredOrders,
 }
 
 /// The entry that a past record adds to its profile's history.
@@ -300,6 +308,7 @@ impl PastRecord {
             entry,
             caps,
             fixed_caps: Vec::new(),
+            summarized: ExpiredOrders::default(),
             feeds,
             order,
             claim,

@@ -6,6 +6,9 @@ use std::ops::Range;
 
 use bincode::{Decode, Encode};
 
+use crate::keys::CustomerId;
+use crate::profile::ledger::expired_orders::ExpiredOrders;
+use crate::profile::state::merges::Arrival;
 use crate::time::Timestamp;
 
 /// The records of one kind in one reading of a profile by an export of another tenant.
@@ -32,18 +35,54 @@ pub struct ExportPosition {
     pub total: u32,
     /// Records before this time may have left the exporter's history through age. The reading's summaries count them.
     pub since: Timestamp,
+    /// The ids that the exporter has merged into the customer. The reading has their records too.
+    pub merged: Option<MergedIds>,
+}
+
+/// A short description of the ids that were merged into a customer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct MergedIds {
+    /// The time of the last merge.
+    pub at: Timestamp,
+    /// A Bloom filter with three bits for each id.
+    pub filter: u64,
+}
+
+impl MergedIds {
+    /// Describes the sources of these merges; `None` if there are none.
+    pub fn of<'a>(merges: impl Iterator<Item = &'a Arrival>) -> Option<Self> {
+        let single = merges.map(|arrival| MergedIds { at: arrival.at, filter: Self::bits_of(&arrival.from) });
+        single.reduce(|one, other| MergedIds { at: one.at.max(other.at), filter: one.filter | other.filter })
+    }
+
+    fn may_have(self, id: &CustomerId) -> bool {
+        Self::bits_of(id) & !self.filter == 0
+    }
+
+    fn bits_of(id: &CustomerId) -> u64 {
+        let [first, second, third, _] = id.fingerprint().to_le_bytes().map(|byte| 1_u64 << (byte % 64));
+        first | second | third
+    }
 }
 
 /// The readings of which a profile has imported a line.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub(crate) struct Readings(Vec<Reading>);
 
+/// One customer's lines in one export.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
-struct Reading {
+pub(crate) struct Reading {
     exporter: u16,
     source: u32,
     at: Timestamp,
-    since: Timestamp,
+    /// See [`ExportPosition::since`].
+    pub(crate) since: Timestamp,
+    /// See [`ExportPosition::merged`].
+    merged: Option<MergedIds>,
+    /// The importer's `historySeconds` at the last line, in milliseconds.
+    pub(crate) history_ms: i64,
+    /// The orders that its summaries count.
+    pub(crate) summarized: ExpiredOrders,
     /// The lines that have arrived, sorted. No two ranges touch.
     lines: Vec<Range<u32>>,
     /// The kinds whose lines have all arrived. Empty once the reading is complete.
@@ -87,11 +126,33 @@ impl Export {
 }
 
 impl Reading {
-    fn export(&self) -> Export {
+    pub(crate) fn export(&self) -> Export {
         Export { exporter: self.exporter, source: self.source, kind: Export::SUMMARIES, at: self.at }
     }
 
-    fn is_of(&self, export: Export) -> bool {
+    /// If the exporter may have merged one of these ids into the customer, returns an export from just after its merges.
+    pub(crate) fn after_merge_of(&self, ids: &[&CustomerId]) -> Option<Export> {
+        let merged = self.merged.filter(|merged| ids.iter().any(|id| merged.may_have(id)))?;
+        Some(Export { at: merged.at.plus_ms(1).min(self.at), ..self.export() })
+    }
+
+    /// Returns true if `export` is of the same customer of the same tenant.
+    pub(crate) fn is_of_source(&self, export: Export) -> bool {
+        self.source == export.source
+    }
+
+    /// Returns true if `export` is of the same customer, or may be of an id that was merged into that customer since.
+    pub(crate) fn may_include(&self, export: Export) -> bool {
+        let precedes_merge = self.merged.is_some_and(|merged| export.at <= merged.at);
+        self.is_of_source(export) || precedes_merge && export.is_of_tenant_before(self.export())
+    }
+
+    /// Returns true if some of the records can no longer be removed.
+    pub(crate) fn is_final(&self) -> bool {
+        self.has_expired || self.forgotten_until.is_some()
+    }
+
+    pub(crate) fn is_of(&self, export: Export) -> bool {
         self.source == export.source && self.at == export.at
     }
 
@@ -137,8 +198,8 @@ impl Readings {
         })
     }
 
-    /// Notes that a line has arrived.
-    pub(crate) fn note(&mut self, export: Export, position: &ExportPosition) -> Progress {
+    /// Notes that a line has arrived at a tenant that keeps its history for `history_ms`.
+    pub(crate) fn note(&mut self, export: Export, position: &ExportPosition, history_ms: i64) -> Progress {
         let is_earlier = |known: &Reading| known.source == export.source && known.at < export.at;
         let has_earlier = self.0.iter().any(is_earlier);
 
@@ -147,6 +208,8 @@ impl Readings {
             return Progress::None;
         }
 
+        reading.merged = position.merged;
+        reading.history_ms = history_ms;
         reading.add(position.own_line());
         if !reading.has(&position.kind) {
             return Progress::Line;
@@ -156,9 +219,13 @@ impl Readings {
         if reading.has(&(0..position.total)) {
             reading.is_complete = true;
             reading.kinds = Vec::new();
-            self.0.retain(|known| !is_earlier(known) || known.has_expired || known.forgotten_until.is_some());
+            self.0.retain(|known| !is_earlier(known) || known.is_final());
         }
         if has_earlier { Progress::Replacement } else { Progress::Line }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Reading> {
+        self.0.iter()
     }
 
     /// Returns one export of each reading.
@@ -175,6 +242,13 @@ impl Readings {
     pub(crate) fn forget(&mut self, export: Export, until: Option<Timestamp>) {
         for reading in self.0.iter_mut().filter(|known| known.is_of(export)) {
             reading.forgotten_until = reading.forgotten_until.max(until);
+        }
+    }
+
+    /// Notes that a summary of the reading counts these orders.
+    pub(crate) fn note_summarized(&mut self, export: Export, orders: &ExpiredOrders) {
+        for reading in self.0.iter_mut().filter(|known| known.is_of(export)) {
+            reading.summarized.take_in(orders);
         }
     }
 
@@ -222,6 +296,9 @@ impl Readings {
             let reading = self.open(more.export(), more.since);
             more.lines.iter().for_each(|lines| reading.add(lines.clone()));
             reading.kinds.extend(&more.kinds);
+            reading.merged = more.merged;
+            reading.summarized.take_in(&more.summarized);
+            reading.history_ms = more.history_ms;
             reading.is_complete |= more.is_complete;
             reading.has_expired |= more.has_expired;
             reading.forgotten_until = reading.forgotten_until.max(more.forgotten_until);
@@ -230,7 +307,9 @@ impl Readings {
 
     /// Returns the size of the readings in memory, in bytes.
     pub(crate) fn weight(&self) -> usize {
-        let lists = |reading: &Reading| size_of_val(&*reading.lines) + size_of_val(&*reading.kinds);
+        let lists = |reading: &Reading| {
+            size_of_val(&*reading.lines) + size_of_val(&*reading.kinds) + reading.summarized.weight()
+        };
         size_of_val(&*self.0) + self.0.iter().map(lists).sum::<usize>()
     }
 }
@@ -249,8 +328,8 @@ mod tests {
             let mut readings = Readings::default();
             for &line in &lines {
                 let kind = line / 3;
-                let position = ExportPosition { line, kind: 3 * kind..3 * kind + 3, total: 6, since: Timestamp(5) };
-                readings.note(Export { exporter: 1, source: 1, kind, at: Timestamp(9) }, &position);
+                let position = ExportPosition { line, kind: 3 * kind..3 * kind + 3, total: 6, since: Timestamp(5), merged: None };
+                readings.note(Export { exporter: 1, source: 1, kind, at: Timestamp(9) }, &position, 4);
             }
 
             // The reading has no line of the last kind.

@@ -106,6 +106,7 @@ impl InteractionHistory {
         }
         self.code_holds.append(&mut other.code_holds);
         self.add_erased_orders(other.merges.erased_orders());
+        self.expired_orders.take_in(&other.expired_orders);
         self.metrics.take_in(other.metrics);
         let uplift = self.experiments.take_in(other.experiments);
         self.events.take_in(&other.events);

@@ -9,6 +9,8 @@ use crate::limits::{OLDER_PER_PROFILE, RETENTION_MS};
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::{Counted, DecisionId, TakeAccount};
 use crate::profile::ledger::contribution::contribution;
+use crate::profile::ledger::expired_orders::{ExpiredOrders, OrderMark};
+use crate::profile::ledger::facts::{Unit, UnitState};
 use crate::profile::ledger::offer_facts::{OutcomeFact, PropositionId};
 use crate::profile::packed::fact_list::Marks;
 use crate::profile::packed::impressions::Impressions;
@@ -182,9 +184,20 @@ impl Profile {
 impl InteractionHistory {
     /// Drops the expired orders. What they have counted stays counted, and no refund can lower it any more.
     fn lapse_orders(&mut self, now: Timestamp) {
-        for order in self.orders.take_expired(now) {
-            self.settle(contribution(&order).metrics);
+        let expired = self.orders.take_expired(now);
+        if expired.is_empty() {
+            return;
         }
+
+        let mut counted = Vec::new();
+        for order in &expired {
+            let metrics = contribution(order).metrics;
+            let is_in_metric = metrics.iter().any(|(feed, at)| feed.window.still_counts(*at, now));
+            let is_in_cap = order.units.iter().any(|unit| unit.counts_in_profile(now));
+            counted.extend(OrderMark::of(order).filter(|_| is_in_metric || is_in_cap));
+            self.settle(metrics);
+        }
+        self.expired_orders.take_in(&ExpiredOrders::new(counted, None));
     }
 
     /// Notes that these occurrences can no longer change, because their facts are gone.
@@ -312,6 +325,14 @@ impl InteractionHistory {
         self.write_times.shrink_to_fit();
         self.metrics.shrink_to_fit();
         self.experiments.shrink_to_fit();
+    }
+}
+
+impl Unit {
+    /// Returns true if a profile cap counts this unit at the time `now`.
+    fn counts_in_profile(&self, now: Timestamp) -> bool {
+        let TakeAccount::Profile { window, .. } = self.account else { return false };
+        self.state == UnitState::Taken && window.still_counts(self.at, now)
     }
 }
 

@@ -41,6 +41,7 @@ use crate::profile::command::decision::Ghost;
 use crate::profile::command::trust::NameHash;
 use crate::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
 use crate::profile::ledger::event_log::EventLog;
+use crate::profile::ledger::expired_orders::ExpiredOrders;
 use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::offer_facts::OfferFacts;
 use crate::profile::ledger::receipts::Receipts;
@@ -274,6 +275,8 @@ pub struct InteractionHistory {
     pub pages: Vec<PageOffer>,
     /// The reports and refunds of the customer's orders.
     pub orders: FactSet,
+    /// The orders that have left `orders` by age.
+    pub expired_orders: ExpiredOrders,
     /// The events without an order that a metric counts.
     pub events: EventLog,
     /// The customer's earlier ids that seed the assignment to experiment arms and creative variants.
@@ -322,6 +325,7 @@ sparse_encoding!(InteractionHistory {
     codes,
     code_holds,
     write_times,
+    expired_orders,
     due,
 });
 

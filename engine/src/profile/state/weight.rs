@@ -12,6 +12,7 @@ use crate::limits::{
     SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WORD_BYTES, WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::Counted;
+use crate::profile::ledger::expired_orders::ExpiredOrders;
 use crate::profile::ledger::offer_facts::{OutcomeFact, PropositionFact};
 use crate::profile::packed::values::{PackedValue, Values};
 use crate::profile::state::codes::{CodeHold, PersonalCode};
@@ -45,6 +46,7 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + CODES_PER_PROFILE * size_of::<PersonalCode>()
     + CODE_HOLDS_PER_PROFILE * size_of::<CodeHold>()
     + WRITE_TIMES_PER_PROFILE * size_of::<WriteTime>()
+    + ExpiredOrders::BYTES_MAX
     + KEYED_BYTES_PER_PROFILE as usize
     + EXPERIMENT_BYTES_MAX
     + MERGE_BYTES_MAX;
@@ -174,6 +176,7 @@ impl InteractionHistory {
             + size_of_val(self.pages.as_slice())
             + self.bucketing_ids.iter().map(|known| size_of_val(known) + known.id.0.len()).sum::<usize>()
             + self.keyed.bytes() as usize
+            + self.expired_orders.weight()
             + self.experiments.weight()
             + self.merges.weight()
     }

@@ -36,7 +36,7 @@ use crate::limits::{MERGES_AT_ONCE, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
 use crate::wire::field::{Customer, Name};
 use crate::wire::history::summary::resolve;
-use crate::wire::history::{CapPeriodLine, PastLine, parse_position};
+use crate::wire::history::{CapPeriodLine, PastLine, expired_orders, parse_position};
 use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::opt_outs::parse_time;
 use crate::wire::resolve::find;
@@ -144,9 +144,7 @@ pub(super) async fn write(
         }
     }
 
-    let Some(cause) = first_refusal else {
-        return failures.into_iter().next().map_or(Ok(changed), |(_, problem)| Err(problem));
-    };
+    let Some(cause) = first_refusal.or_else(|| Some(failures.first()?.1.clone())) else { return Ok(changed) };
     refusals.extend(failures);
     Err(partly_refused(cause, (total - refusals.len(), total), kind, refusals))
 }
@@ -201,7 +199,10 @@ impl Alias {
 
         match handle.merge_profiles(ctx.tenant(), &self.customer, &self.id, call).await {
             Err(Error::Unmergeable(reason)) => {
-                let message = format!("the records were written, but not the alias in line {}: {reason}", self.line);
+                let message = format!(
+                    "the records were written, but {:?} was not merged into {:?}: {reason}",
+                    self.id.0, self.customer.0
+                );
                 Err(Problem::Conflict { message, faults: Vec::new() })
             }
             merged => Ok(merged.map(|()| true)?),
@@ -393,9 +394,12 @@ impl<'a> Planner<'a> {
         }
 
         let implied_until = line.implied_until.as_ref().and_then(|time| parse_time(&time.0));
+        let summarized = expired_orders::read(&line.expired_orders);
+        let is_exported_summary = line.summary.is_some() && position.is_some();
         let of_exports = [
             ("mergedInto", line.merged_into.is_some() && !line.empty),
             ("movedTo", line.moved_to.is_some()),
+            ("expiredOrders", !line.expired_orders.is_empty() && !(is_exported_summary && summarized.is_some())),
             ("exemptCaps", !line.exempt_caps.is_empty() && position.is_none()),
             ("impliedUntil", line.implied_until.is_some() && (position.is_none() || implied_until.is_none())),
             ("followsOrder", line.follows_order && line.exported_by.is_none()),
@@ -520,6 +524,7 @@ impl<'a> Planner<'a> {
         let mut record = PastRecord::plan(catalog, request, &self.now);
         if let Some(summary) = summary {
             record.summarize(catalog, summary, &self.now);
+            record.summarized = summarized.unwrap_or_default();
         }
         record.exempt(&exemptions, self.now.now);
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::handlers::customers::listing::Properties;
 use crate::handlers::customers::profiles::{Metrics, OptOutEntry, Rows, Values};
+use crate::wire::history::expired_orders::ListedExpiredOrder;
 use crate::wire::value::Number;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -47,6 +48,9 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) promotion_codes: Vec<&'a str>,
     /// The customer's recorded orders, with their refunds.
     pub(super) orders: Vec<Order>,
+    /// The hashes of the orders that still count although they have expired, so that no import or merge counts them again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) expired_orders: Vec<ListedExpiredOrder>,
     /// The events without an order that a behavioral metric counts.
     pub(super) events: Vec<Event<'a>>,
     /// The customer's earlier ids that still determine experiment arms and creative variants.

@@ -41,6 +41,7 @@ use crate::handlers::customers::profiles::{Metrics, Values, customer, describe_o
 use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::tokens::traces::seal;
+use crate::wire::history::expired_orders;
 use crate::wire::value::Number;
 
 /// `GET /api/v1/profiles/{customerId}/export`: returns all stored data about a customer.
@@ -495,6 +496,7 @@ fn describe<'a>(
             .filter_map(|code| names.offer(code.offer))
             .collect(),
         orders: orders(&interactions.orders),
+        expired_orders: expired_orders::write(&interactions.orders_without_facts()),
         events: interactions.events.iter().map(|event| names.event(event)).collect(),
         bucketing_ids: interactions.bucketing_ids.iter().map(|known| &*known.id.0).collect(),
         merged: interactions

@@ -10,17 +10,17 @@ use super::repeats::{DAY, order_counts, spent};
 use super::{Call, Step, export, open};
 use crate::real_cases::Shop;
 
-const HISTORY_DAYS: u32 = 400;
+pub(super) const HISTORY_DAYS: u32 = 400;
 
 fn step(call: Call) -> Step {
     Step { call, customer: "ann", offer: "bike", total: 10 }
 }
 
-fn pass(shops: &[Shop], time: Duration) {
+pub(super) fn pass(shops: &[Shop], time: Duration) {
     shops.iter().for_each(|shop| shop.node.clock.advance(time));
 }
 
-async fn send_order(shop: &Shop, customer: &str, value: i32) {
+pub(super) async fn send_order(shop: &Shop, customer: &str, value: i32) {
     let order = json!({"customerId": customer, "offerId": "bike", "outcome": "conversion", "orderId": "10", "conversionValue": value});
     shop.report("respond", order).await;
 }
@@ -241,7 +241,7 @@ async fn the_summary_of_another_tenant_adds_to_an_order_that_a_live_call_has_cha
     let shops = [open().await, open().await, open().await];
     let [old, other, new] = &shops;
     send_order(old, "ann", 80).await;
-    send_order(other, "ann", 5).await;
+    Step { total: 5, ..step(Call::NamedOrder) }.send(other).await;
     pass(&shops, (HISTORY_DAYS - 1) * DAY);
     new.import(json!({"history": export(old).await})).await;
     Later::PartialRefund.send(new).await;
