@@ -4705,7 +4705,7 @@ class ListedRecord(TypedDict):
     currency: NotRequired[str | None]
     exemptCaps: NotRequired[list[str]]
     exemptMetrics: NotRequired[list[str]]
-    expiredOrders: NotRequired[list[ListedExpiredOrder]]
+    expiredOrders: NotRequired[list[ListedExpiredOrder] | None]
     exportPosition: str
     exportedAt: str
     exportedBy: str

@@ -5325,7 +5325,7 @@ export interface components {
             currency?: string | null;
             exemptCaps?: string[];
             exemptMetrics?: string[];
-            expiredOrders?: components["schemas"]["ListedExpiredOrder"][];
+            expiredOrders?: components["schemas"]["ListedExpiredOrder"][] | null;
             exportPosition: string;
             exportedAt: string;
             exportedBy: string;

@@ -156,8 +156,8 @@ struct ListedRecord<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     summary: Option<ListedSummary<'a>>,
     /// With `summary`: the expired orders that the customer's summaries count.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    expired_orders: Vec<ListedExpiredOrder>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired_orders: Option<Vec<ListedExpiredOrder>>,
 }
 
 /// The period in which a calendar cap counts a record.
@@ -314,8 +314,8 @@ fn history<'a>(
     let expired = expired_orders::write(&expired.shortened(limit));
     let summarize = |(index, (at, summary))| {
         let summary = Some(ListedSummary::of(catalog, summary)?);
-        let line =
-            ListedRecord { timestamp: iso(at), summary, expired_orders: expired.clone(), ..ListedRecord::default() };
+        let expired_orders = Some(expired.clone());
+        let line = ListedRecord { timestamp: iso(at), summary, expired_orders, ..ListedRecord::default() };
         Some((RecordId::Summary(index), line))
     };
 

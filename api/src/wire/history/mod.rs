@@ -86,7 +86,8 @@ record! {
         /// Set by an export of profiles, with `movedOrders`: the customer who has those orders, if the export knows it.
         pub moved_to: Option<Customer> => "movedTo" = None,
         /// Set by an export of profiles, with `summary`: the expired orders that the customer's summaries count.
-        pub expired_orders: Vec<ExpiredOrderLine> => "expiredOrders" = Vec::new(),
+        /// An exported summary is refused without this field.
+        pub expired_orders: Option<Vec<ExpiredOrderLine>> => "expiredOrders" = None,
         /// True to remove the record that this line has imported before.
         pub deleted: bool => "deleted" = false,
     }

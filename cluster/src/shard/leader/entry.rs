@@ -475,6 +475,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         | Refusal::OrderInSummary(_)
         | Refusal::ExpiredOrderInSummary
         | Refusal::OrderExpired(_)
+        | Refusal::RefundOfExpiredOrder(_)
         | Refusal::NeedsSingleRows
         | Refusal::TooManyCodes
         | Refusal::Malformed(_)

@@ -8,7 +8,7 @@ use crate::profile::apply::merging::{MergeSide, Unmergeable};
 use crate::profile::command::past::{PastRecord, PastRecords};
 use crate::profile::ledger::expired_orders::{ExpiredOrders, OrderMark};
 use crate::profile::ledger::fact_set::FactSet;
-use crate::profile::ledger::facts::{Fact, OrderFacts};
+use crate::profile::ledger::facts::{Fact, Order, OrderFacts};
 use crate::profile::ledger::readings::{Export, Reading};
 use crate::profile::ledger::receipts::{Effects, Stored};
 use crate::profile::state::InteractionHistory;
@@ -118,8 +118,29 @@ impl InteractionHistory {
         orders.filter(|order| OrderMark::of(order).is_some_and(|mark| expired.may_have(mark)))
     }
 
+    /// Checks a new line that reports or refunds `order` at the time `at`. A line that waits claims to change no count.
+    ///
+    /// # Errors
+    /// The order counts without its facts. So a report would count it again, and a refund would lower nothing.
+    pub(super) fn check_expiry(&self, line: &PastRecord, order: &Order, at: Timestamp) -> Result<(), Refusal> {
+        let can_count = line.waits_until.is_none() && !order.id.is_empty();
+        if !can_count || !self.has_counted_for_good(OrderMark { hash: order.hash, at }, line.export) {
+            return Ok(());
+        }
+        if !order.is_refund() {
+            return Err(Refusal::OrderExpired(order.id.to_string()));
+        }
+
+        // A live report after the expiry is a new order, which a refund can lower.
+        let has_report = self.orders.get(order.hash).is_some_and(|stored| stored.reports().next().is_some());
+        if !has_report {
+            return Err(Refusal::RefundOfExpiredOrder(order.id.to_string()));
+        }
+        Ok(())
+    }
+
     /// Returns true if the order may have expired here, or may be in the summaries of another profile than that of `export`.
-    pub(super) fn has_counted_for_good(&self, order: OrderMark, export: Option<Export>) -> bool {
+    fn has_counted_for_good(&self, order: OrderMark, export: Option<Export>) -> bool {
         let is_foreign = |reading: &&Reading| export.is_none_or(|own| !reading.is_of_source(own));
         let mut readings = self.receipts.readings().iter().filter(is_foreign);
         self.expired_orders.may_have(order)

@@ -234,6 +234,12 @@ pub enum Refusal {
          imported summary; leave out the lines of that order, and import the customer's other lines again"
     )]
     OrderExpired(String),
+    /// A line may refund the expired order with this id.
+    #[error(
+        "a line for this customer refunds the order {0:?}, which has expired here (historySeconds) or is in an imported \
+         summary, so it would lower nothing; leave out that line, and lower each sum with a summary whose sum is negative"
+    )]
+    RefundOfExpiredOrder(String),
     /// A table of profiles has a row that needs a command of its own. The caller must send each row as a patch.
     #[error("the rows of this table must be written one by one")]
     NeedsSingleRows,

@@ -11,7 +11,6 @@ use crate::profile::apply::removed_lines::Succession;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords, Total};
 use crate::profile::ledger::event_log::EventFact;
-use crate::profile::ledger::expired_orders::OrderMark;
 use crate::profile::ledger::facts::{Fact, OrderFacts, Source};
 use crate::profile::ledger::readings::{Export, Progress};
 use crate::profile::ledger::receipts::{Effects, Guess, Receipt, Receipts, Stored};
@@ -150,12 +149,7 @@ impl<L: StateReader> Draft<'_, L> {
             if known.is_some() && !profile.order(order.hash).is_some_and(has_record) {
                 return Ok(false);
             }
-            if is_report && !order.id.is_empty() {
-                let mark = OrderMark { hash: order.hash, at };
-                if profile.interactions.get_or_insert_default().has_counted_for_good(mark, record.export) {
-                    return Err(Refusal::OrderExpired(order.id.to_string()));
-                }
-            }
+            profile.interactions.get_or_insert_default().check_expiry(record, order, at)?;
 
             let recorded = self.import_order(id, profile, (record, order), at)?;
             is_new = recorded.is_new;

@@ -394,12 +394,19 @@ impl<'a> Planner<'a> {
         }
 
         let implied_until = line.implied_until.as_ref().and_then(|time| parse_time(&time.0));
-        let summarized = expired_orders::read(&line.expired_orders);
+        let summarized = line.expired_orders.as_deref().and_then(expired_orders::read);
         let is_exported_summary = line.summary.is_some() && position.is_some();
+        if is_exported_summary && line.expired_orders.is_none() && !line.deleted {
+            faults.add_at(
+                "expiredOrders",
+                "is required in an exported summary, so that no order counts twice; send the line as the export has written it",
+            );
+        }
+
         let of_exports = [
             ("mergedInto", line.merged_into.is_some() && !line.empty),
             ("movedTo", line.moved_to.is_some()),
-            ("expiredOrders", !line.expired_orders.is_empty() && !(is_exported_summary && summarized.is_some())),
+            ("expiredOrders", line.expired_orders.is_some() && !(is_exported_summary && summarized.is_some())),
             ("exemptCaps", !line.exempt_caps.is_empty() && position.is_none()),
             ("impliedUntil", line.implied_until.is_some() && (position.is_none() || implied_until.is_none())),
             ("followsOrder", line.follows_order && line.exported_by.is_none()),

@@ -2,6 +2,7 @@
 //!
 //! Law: whatever the order of imports and merges, an import counts no order of a person twice. It may be refused.
 
+use proffer_api::limits::EXPIRED_ORDERS_PER_LINE;
 use proffer_fuzz::{Choices, soak};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
@@ -65,6 +66,68 @@ async fn an_expired_order_keeps_out_only_the_lines_that_may_count_it_again() {
     shop.import(json!({"history": [line("ann", "11", "2026-05-01"), line("lead", "10", "2026-05-01")]})).await;
     assert_eq!(spent(&shop).await, 160);
     assert_eq!(shop.get("profiles/ann/export").await["expiredOrders"][0]["reportedAt"], "2026-06-01T12:00:00Z");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_refund_is_refused_if_it_cannot_lower_its_order_any_more() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
+    send_order(old, "ann", 80).await;
+    pass(&shops, (HISTORY_DAYS + 1) * DAY);
+    order_counts(old).await;
+    new.import(json!({"history": export(old).await})).await;
+
+    // The order has expired in one tenant, and is in a summary in the other.
+    let refund = json!({"customerId": "ann", "timestamp": "2026-06-02", "offerId": "bike", "outcome": "conversion",
+        "orderId": "10", "refundId": "r", "value": -30});
+    for shop in &shops {
+        let problem = shop.refused("POST", "import", json!({"history": [refund]})).await;
+        assert!(problem.contains("refunds the order \\\"10\\\""), "{problem}");
+        assert_eq!(spent(shop).await, 80);
+    }
+
+    send_order(old, "ann", 80).await;
+    let before = spent(old).await;
+    old.import(json!({"history": [refund]})).await;
+    assert_eq!(spent(old).await, before.as_i64().unwrap() - 30);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exported_summary_is_refused_without_its_orders() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
+    for shop in &shops {
+        send_order(shop, "ann", 80).await;
+    }
+    pass(&shops, (HISTORY_DAYS + 1) * DAY);
+    order_counts(old).await;
+
+    let mut history = export(old).await;
+    for line in &mut history {
+        line.as_object_mut().unwrap().remove("expiredOrders");
+    }
+    let problem = new.refused("POST", "import", json!({"history": history})).await;
+    assert!(problem.contains("expiredOrders") && problem.contains("is required"), "{problem}");
+    assert_eq!(spent(new).await, 80);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_summary_with_too_many_orders_keeps_out_the_oldest_by_their_time() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
+    let orders = 0..=EXPIRED_ORDERS_PER_LINE;
+    let date = |order| if order == 0 { "2026-01-01" } else { "2026-05-01" };
+    let history = Vec::from_iter(orders.map(|order| line("ann", &order.to_string(), date(order))));
+    old.import(json!({"history": history})).await;
+    pass(&shops, (HISTORY_DAYS + 1) * DAY);
+    order_counts(old).await;
+    new.import(json!({"history": export(old).await})).await;
+
+    for known in [&history[0], &history[EXPIRED_ORDERS_PER_LINE]] {
+        new.refused("POST", "import", json!({"history": [known]})).await;
+    }
+    new.import(json!({"history": [line("ann", "other", "2026-02-01")]})).await;
+    assert_eq!(spent(new).await, 80 * (history.len() + 1));
 }
 
 #[tokio::test(start_paused = true)]
