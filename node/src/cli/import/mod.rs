@@ -236,8 +236,12 @@ async fn keep_rejected(
     rejected::write(client, path, (source, parts), &upload.faults)
         .await
         .with_context(|| format!("cannot write {}", path.display()))?;
-    let remedy = if upload.faults.lines() > 0 { "; correct them there, and import that file" } else { "" };
-    eprintln!("{source}: {} lines rejected and kept in {}{remedy}", upload.faults.lines(), path.display());
+
+    let lines = upload.faults.lines();
+    if lines > 0 {
+        let path = path.display();
+        eprintln!("{source}: {lines} lines rejected and kept in {path}; correct them there, and import that file");
+    }
     Ok(())
 }
 
