@@ -10,8 +10,8 @@ use crate::budget::loans::{LentTotals, Loan};
 use crate::codec::encoded_len;
 use crate::keys::{CustomerId, OptOut, Symbol, TenantId};
 use crate::limits::{ALIAS_END_RETRY_MS, MERGED_MS, PROFILE_TRANSFER_BYTES};
+use crate::profile::apply::double_counts::check_merge;
 use crate::profile::apply::draft::Draft;
-use crate::profile::apply::later_exports::check_merge;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
@@ -82,8 +82,9 @@ pub enum Unmergeable {
     /// Both profiles may have counted an order that has expired in one of them.
     #[error(
         "both profiles may have counted the same order, and it has expired in one of them (historySeconds), so a merge \
-         would count it twice; if the other profile has only imported the order and still has it, import its lines \
-         again with \"deleted\": true, and then merge; otherwise the ids stay two customers; send opt-outs to both ids"
+         would count it twice or lose its refund; if the other profile has only imported the order or the refund and still \
+         has it, import those lines again with \"deleted\": true, and then merge; otherwise the ids stay two customers; \
+         send opt-outs to both ids"
     )]
     OrderExpired,
     /// The profile on this side has an export that may include the other's records, and cannot replace them.

@@ -3,12 +3,12 @@
 
 mod booking;
 mod candidates;
+mod double_counts;
 pub(super) mod draft;
 pub mod erasures;
 mod events;
 mod fact_quota;
 pub(super) mod generation;
-mod later_exports;
 mod linking;
 pub mod merging;
 pub mod opt_outs;
@@ -236,8 +236,9 @@ pub enum Refusal {
     OrderExpired(String),
     /// A line may refund the expired order with this id.
     #[error(
-        "a line for this customer refunds the order {0:?}, which has expired here (historySeconds) or is in an imported \
-         summary, so it would lower nothing; leave out that line, and lower each sum with a summary whose sum is negative"
+        "a line for this customer refunds the order {0:?}, which may have expired here (historySeconds) or be in an \
+         imported summary, so it would lower nothing; leave out the lines of that order, and import the customer's other lines \
+         again; if the refund has not counted yet, see \"Expired orders\" in the reference of history"
     )]
     RefundOfExpiredOrder(String),
     /// A table of profiles has a row that needs a command of its own. The caller must send each row as a patch.

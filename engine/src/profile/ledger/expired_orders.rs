@@ -41,6 +41,17 @@ impl OrderMark {
         let at = counted.map(|report| report.at).min().filter(|_| !order.id.is_empty())?;
         Some(OrderMark { hash: order.hash, at })
     }
+
+    /// Returns `None` unless an imported line refunds the order.
+    pub(crate) fn of_imported_refund(order: &OrderFacts) -> Option<Self> {
+        let has_refund = order.facts.iter().any(|fact| fact.is_line() && fact.refund_id().is_some());
+        (has_refund && !order.id.is_empty()).then(|| OrderMark::undated(order.hash))
+    }
+
+    /// Returns the mark of an order of any age. A refund does not say how old its order is.
+    pub(crate) fn undated(hash: u64) -> Self {
+        OrderMark { hash, at: Timestamp(0) }
+    }
 }
 
 impl ExpiredOrders {

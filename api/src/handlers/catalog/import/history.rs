@@ -395,12 +395,9 @@ impl<'a> Planner<'a> {
 
         let implied_until = line.implied_until.as_ref().and_then(|time| parse_time(&time.0));
         let summarized = line.expired_orders.as_deref().and_then(expired_orders::read);
-        let is_exported_summary = line.summary.is_some() && position.is_some();
-        if is_exported_summary && line.expired_orders.is_none() && !line.deleted {
-            faults.add_at(
-                "expiredOrders",
-                "is required in an exported summary, so that no order counts twice; send the line as the export has written it",
-            );
+        let is_exported_summary = line.summary.is_some() && line.exported_by.is_some();
+        if is_exported_summary && !line.deleted {
+            check_exported_summary(&line, faults);
         }
 
         let of_exports = [
@@ -628,6 +625,17 @@ impl<'a> Planner<'a> {
         };
         faults.add_at("outcome", fault);
         None
+    }
+}
+
+/// Checks that an exported summary has the fields by which a profile knows its orders.
+fn check_exported_summary(line: &PastLine, faults: &mut Faults) {
+    let fields = [("exportPosition", line.export_position.is_some()), ("expiredOrders", line.expired_orders.is_some())];
+    for (field, _) in fields.into_iter().filter(|(_, is_given)| !is_given) {
+        faults.add_at(
+            field,
+            "is required in an exported summary, so that no order counts twice; send the line as the export has written it",
+        );
     }
 }
 

@@ -19,6 +19,16 @@ fn line(customer: &str, order: &str, date: &str) -> Value {
     json!({"customerId": customer, "timestamp": date, "type": "Order Completed", "orderId": order, "value": 80})
 }
 
+fn refund_line(customer: &str) -> Value {
+    json!({"customerId": customer, "timestamp": "2026-06-02", "offerId": "bike", "outcome": "conversion",
+        "orderId": "10", "refundId": "r", "value": -30})
+}
+
+/// Returns an event of the same order that no metric counts.
+fn shipping_line(customer: &str) -> Value {
+    json!({"customerId": customer, "timestamp": "2026-06-02", "type": "shipped", "orderId": "10"})
+}
+
 async fn merge(shop: &Shop) {
     shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
 }
@@ -78,9 +88,9 @@ async fn an_imported_refund_is_refused_if_it_cannot_lower_its_order_any_more() {
     new.import(json!({"history": export(old).await})).await;
 
     // The order has expired in one tenant, and is in a summary in the other.
-    let refund = json!({"customerId": "ann", "timestamp": "2026-06-02", "offerId": "bike", "outcome": "conversion",
-        "orderId": "10", "refundId": "r", "value": -30});
+    let refund = refund_line("ann");
     for shop in &shops {
+        shop.report("events", json!({"customerId": "ann", "type": "shipped", "orderId": "10"})).await;
         let problem = shop.refused("POST", "import", json!({"history": [refund]})).await;
         assert!(problem.contains("refunds the order \\\"10\\\""), "{problem}");
         assert_eq!(spent(shop).await, 80);
@@ -93,6 +103,33 @@ async fn an_imported_refund_is_refused_if_it_cannot_lower_its_order_any_more() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_imported_refund_keeps_out_its_expired_order_until_a_summary_takes_its_place() {
+    for customer in IDS {
+        let shops = [open().await, open().await];
+        let [old, new] = &shops;
+        send_order(old, "ann", 80).await;
+        pass(&shops, (HISTORY_DAYS + 1) * DAY);
+        order_counts(old).await;
+
+        let refund = [shipping_line(customer), refund_line(customer)];
+        let history = json!({"history": export(old).await});
+        new.import(json!({"history": refund})).await;
+        assert_eq!(attempt(new, "import", history.clone()).await, customer == "lead");
+        if customer == "lead" {
+            refused_merge(new, ("lead", "ann")).await;
+        }
+
+        new.import(json!({"history": removal(&refund, customer)})).await;
+        new.import(history).await;
+        let summary = json!({"metric": "spent", "count": 1, "sum": -30});
+        let line = json!({"customerId": customer, "id": "r", "timestamp": "2026-06-02", "summary": summary});
+        new.import(json!({"history": [line]})).await;
+        merge(new).await;
+        assert_eq!(spent(new).await, 50, "{customer}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_exported_summary_is_refused_without_its_orders() {
     let shops = [open().await, open().await];
     let [old, new] = &shops;
@@ -102,13 +139,15 @@ async fn an_exported_summary_is_refused_without_its_orders() {
     pass(&shops, (HISTORY_DAYS + 1) * DAY);
     order_counts(old).await;
 
-    let mut history = export(old).await;
-    for line in &mut history {
-        line.as_object_mut().unwrap().remove("expiredOrders");
+    for field in ["expiredOrders", "exportPosition"] {
+        let mut history = export(old).await;
+        for line in &mut history {
+            line.as_object_mut().unwrap().remove(field);
+        }
+        let problem = new.refused("POST", "import", json!({"history": history})).await;
+        assert!(problem.contains(field) && problem.contains("is required"), "{problem}");
+        assert_eq!(spent(new).await, 80);
     }
-    let problem = new.refused("POST", "import", json!({"history": history})).await;
-    assert!(problem.contains("expiredOrders") && problem.contains("is required"), "{problem}");
-    assert_eq!(spent(new).await, 80);
 }
 
 #[tokio::test(start_paused = true)]
@@ -123,7 +162,8 @@ async fn a_summary_with_too_many_orders_keeps_out_the_oldest_by_their_time() {
     order_counts(old).await;
     new.import(json!({"history": export(old).await})).await;
 
-    for known in [&history[0], &history[EXPIRED_ORDERS_PER_LINE]] {
+    let late_refund = with(refund_line("ann"), json!({"orderId": "0"}));
+    for known in [&history[0], &history[EXPIRED_ORDERS_PER_LINE], &late_refund] {
         new.refused("POST", "import", json!({"history": [known]})).await;
     }
     new.import(json!({"history": [line("ann", "other", "2026-02-01")]})).await;

@@ -113,28 +113,32 @@ impl InteractionHistory {
     }
 
     /// Returns the profile's orders that may be among the `expired` ones. O(1) if there are none of those.
+    /// That includes an imported refund without its order, which could never lower an expired one.
     fn orders_among(&self, expired: &ExpiredOrders) -> impl Iterator<Item = OrderFacts> {
         let orders = (!expired.is_empty()).then(|| self.orders.iter()).into_iter().flatten();
-        orders.filter(|order| OrderMark::of(order).is_some_and(|mark| expired.may_have(mark)))
+        orders.filter(|order| {
+            let mark = OrderMark::of(order).or_else(|| OrderMark::of_imported_refund(order));
+            mark.is_some_and(|mark| expired.may_have(mark))
+        })
     }
 
-    /// Checks a new line that reports or refunds `order` at the time `at`. A line that waits claims to change no count.
+    /// Checks a new line that reports or refunds `order` at the time `at`. An exported line that waits passes, as a live call does.
     ///
     /// # Errors
     /// The order counts without its facts. So a report would count it again, and a refund would lower nothing.
     pub(super) fn check_expiry(&self, line: &PastRecord, order: &Order, at: Timestamp) -> Result<(), Refusal> {
-        let can_count = line.waits_until.is_none() && !order.id.is_empty();
-        if !can_count || !self.has_counted_for_good(OrderMark { hash: order.hash, at }, line.export) {
+        if line.waits_until.is_some() || order.id.is_empty() {
             return Ok(());
         }
-        if !order.is_refund() {
-            return Err(Refusal::OrderExpired(order.id.to_string()));
-        }
 
-        // A live report after the expiry is a new order, which a refund can lower.
-        let has_report = self.orders.get(order.hash).is_some_and(|stored| stored.reports().next().is_some());
-        if !has_report {
-            return Err(Refusal::RefundOfExpiredOrder(order.id.to_string()));
+        if order.is_refund() {
+            // A live report after the expiry is a new order, which a refund can lower.
+            let can_lower = || self.orders.get(order.hash).is_some_and(|stored| OrderMark::of(&stored).is_some());
+            if self.has_counted_for_good(OrderMark::undated(order.hash), line.export) && !can_lower() {
+                return Err(Refusal::RefundOfExpiredOrder(order.id.to_string()));
+            }
+        } else if self.has_counted_for_good(OrderMark { hash: order.hash, at }, line.export) {
+            return Err(Refusal::OrderExpired(order.id.to_string()));
         }
         Ok(())
     }
