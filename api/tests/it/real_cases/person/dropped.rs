@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use proffer_fuzz::{Choices, soak};
+use proffer_fuzz::{Choices, soak_or};
 use serde_json::{Value, json};
 
 use super::decisions::{evict, outcome_of, report};
@@ -80,7 +80,7 @@ impl Reported {
 
 #[tokio::test(start_paused = true)]
 async fn each_outcome_of_a_dropped_visitors_decision_counts_exactly_once() {
-    for seed in 0..soak(12) {
+    for seed in 0..soak_or(12, 4) {
         println!("seed {seed}");
         let shop = Shop::open().await;
         // Without a cap, a decision is stored only by its first outcome.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use proffer_fuzz::{Choices, soak};
+use proffer_fuzz::{Choices, soak_or};
 use serde_json::{Value, json};
 
 use super::{is_refused_as_moved, merge, order, random_bytes, status, totals, try_order};
@@ -92,7 +92,7 @@ async fn first_violation(shop: &Shop, suffix: u32, steps: &[Step]) -> Option<Vec
 #[tokio::test(start_paused = true)]
 async fn no_id_counts_an_order_or_a_redemption_twice() {
     let shop = open_shop().await;
-    for seed in 0..soak(60) {
+    for seed in 0..soak_or(60, 20) {
         let bytes = random_bytes(seed);
         let mut choices = Choices::new(&bytes);
         let steps = Vec::from_iter((0..STEPS).map(|_| draw(&mut choices)));

@@ -28,6 +28,7 @@ fn only_the_first_shown_proposition_of_a_day_counts_and_only_its_click() {
 }
 
 #[test]
+#[ignore = "slow: ops/test-long runs it"]
 fn a_profile_that_overflows_is_no_evidence_again_on_the_same_day() {
     let mut fixture = Fixture::new();
     for decision in 0..INTERACTIONS_PER_PROFILE as u64 + 9 {
