@@ -29,6 +29,17 @@ fn shipping_line(customer: &str) -> Value {
     json!({"customerId": customer, "timestamp": "2026-06-02", "type": "shipped", "orderId": "10"})
 }
 
+/// Returns two tenants that have each counted Ann's order live, before it expired.
+async fn shops_with_an_expired_order() -> [Shop; 2] {
+    let shops = [open().await, open().await];
+    for shop in &shops {
+        send_order(shop, "ann", 80).await;
+    }
+    pass(&shops, (HISTORY_DAYS + 1) * DAY);
+    order_counts(&shops[0]).await;
+    shops
+}
+
 async fn merge(shop: &Shop) {
     shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
 }
@@ -131,14 +142,7 @@ async fn an_imported_refund_keeps_out_its_expired_order_until_a_summary_takes_it
 
 #[tokio::test(start_paused = true)]
 async fn an_exported_summary_is_refused_without_its_orders() {
-    let shops = [open().await, open().await];
-    let [old, new] = &shops;
-    for shop in &shops {
-        send_order(shop, "ann", 80).await;
-    }
-    pass(&shops, (HISTORY_DAYS + 1) * DAY);
-    order_counts(old).await;
-
+    let [old, new] = &shops_with_an_expired_order().await;
     for field in ["expiredOrders", "exportPosition"] {
         let mut history = export(old).await;
         for line in &mut history {
@@ -172,14 +176,7 @@ async fn a_summary_with_too_many_orders_keeps_out_the_oldest_by_their_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_summary_is_refused_if_it_may_count_a_live_order_that_has_expired_here() {
-    let shops = [open().await, open().await];
-    let [old, new] = &shops;
-    for shop in &shops {
-        send_order(shop, "ann", 80).await;
-    }
-    pass(&shops, (HISTORY_DAYS + 1) * DAY);
-    order_counts(old).await;
-
+    let [old, new] = &shops_with_an_expired_order().await;
     let problem = new.refused("POST", "import", json!({"history": export(old).await})).await;
     assert!(problem.contains("summaries"), "{problem}");
     assert_eq!(spent(new).await, 80);
