@@ -21,6 +21,7 @@ use proffer_engine::profile::command::decision::{Decision, RemovalReason};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{DecisionId, Position};
 use proffer_engine::profile::ledger::facts::OrderReport;
+use proffer_engine::profile::ledger::record_keys::RecordKey;
 use proffer_engine::profile::packed::impressions::Impressions;
 use proffer_engine::profile::records::LoggedDecision;
 use proffer_engine::profile::slots::{SLOTS, Slot};
@@ -56,6 +57,8 @@ pub struct Call {
     pub deadline: Instant,
     /// The idempotency key. Calls with the same key take effect only once.
     pub idempotency: Option<CallKey>,
+    /// For an outcome or an event: the key by which a line of an import is the same record.
+    pub record_key: Option<RecordKey>,
     /// An earlier decision for the same customer that this call replaces. Its reservations are released.
     pub supersedes: Option<DecisionId>,
     /// True for a dry run, which decides but records nothing and uses no budget.
@@ -84,6 +87,7 @@ impl Call {
         Call {
             deadline,
             idempotency: None,
+            record_key: None,
             supersedes: None,
             dry_run: false,
             trace: false,
@@ -109,6 +113,7 @@ impl Encode for Call {
         let Call {
             deadline: _,
             idempotency,
+            record_key,
             supersedes,
             dry_run,
             trace,
@@ -120,17 +125,19 @@ impl Encode for Call {
             spares_budgets,
             ends_alias: _,
         } = self;
-        (idempotency, supersedes, dry_run, trace, page, at, focus, trust, is_excess, spares_budgets).encode(encoder)
+        (idempotency, record_key).encode(encoder)?;
+        (supersedes, dry_run, trace, page, at, focus, trust, is_excess, spares_budgets).encode(encoder)
     }
 }
 
 impl<C> Decode<C> for Call {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let (idempotency, supersedes, dry_run, trace, page, at, focus, trust, is_excess, spares_budgets) =
-            Decode::decode(decoder)?;
+        let (idempotency, record_key) = Decode::decode(decoder)?;
+        let (supersedes, dry_run, trace, page, at, focus, trust, is_excess, spares_budgets) = Decode::decode(decoder)?;
         Ok(Call {
             deadline: Instant::now(),
             idempotency,
+            record_key,
             supersedes,
             dry_run,
             trace,

@@ -1801,6 +1801,15 @@ class ListedMovedOrders(TypedDict):
     timestamp: str
 
 
+ListedPeriod = TypedDict(
+    "ListedPeriod",
+    {
+        "from": str,
+        "until": str,
+    },
+)
+
+
 class ListedSummary(TypedDict):
     cap: NotRequired[str | None]
     categoryId: NotRequired[str | None]
@@ -4705,13 +4714,16 @@ class ListedRecord(TypedDict):
     currency: NotRequired[str | None]
     exemptCaps: NotRequired[list[str]]
     exemptMetrics: NotRequired[list[str]]
+    expiredIds: NotRequired[ListedPeriod | None]
     expiredOrders: NotRequired[list[ListedExpiredOrder] | None]
     exportPosition: str
     exportedAt: str
     exportedBy: str
     followsOrder: NotRequired[bool]
     id: NotRequired[str | None]
+    idHash: NotRequired[str | None]
     impliedUntil: NotRequired[str | None]
+    keyHash: NotRequired[str | None]
     offerId: NotRequired[str | None]
     orderId: NotRequired[str | None]
     outcome: NotRequired[str | None]

@@ -5304,6 +5304,10 @@ export interface components {
             movedTo?: string | null;
             timestamp: string;
         };
+        ListedPeriod: {
+            from: string;
+            until: string;
+        };
         ListedProfile: {
             attributes: Record<string, unknown>;
             customerId: string;
@@ -5325,13 +5329,16 @@ export interface components {
             currency?: string | null;
             exemptCaps?: string[];
             exemptMetrics?: string[];
+            expiredIds?: components["schemas"]["ListedPeriod"] | null;
             expiredOrders?: components["schemas"]["ListedExpiredOrder"][] | null;
             exportPosition: string;
             exportedAt: string;
             exportedBy: string;
             followsOrder?: boolean;
             id?: string | null;
+            idHash?: string | null;
             impliedUntil?: string | null;
+            keyHash?: string | null;
             offerId?: string | null;
             orderId?: string | null;
             outcome?: string | null;

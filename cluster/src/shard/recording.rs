@@ -18,12 +18,11 @@ use proffer_engine::profile::state::merges::Merges;
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
-use proffer_engine::profile::tallies::evidence_rules::Provenance;
 use proffer_engine::time::Timestamp;
 
 use crate::catalog::view::TenantView;
 use crate::inbox::shard_request::{CustomerEvent, RecordRequest};
-use crate::requests::{CallKey, RespondRequest};
+use crate::requests::{Call, CallKey, RespondRequest};
 use crate::shard::leader::{ShardLeader, Step};
 use crate::shard::plan::guarded;
 use crate::shard::retry::{idempotency, stored_key};
@@ -86,7 +85,7 @@ impl ShardLeader {
         }
 
         self.trim(id, view, leader);
-        let op = guarded(|| self.plan_event(event, key, call.provenance(), view));
+        let op = guarded(|| self.plan_event(event, key, call, view));
         if matches!(op, Err(Error::Poisonous)) {
             self.panicked("recording an outcome or event");
         }
@@ -222,9 +221,10 @@ impl ShardLeader {
         &mut self,
         event: &CustomerEvent,
         key: CallKey,
-        provenance: Provenance,
+        call: &Call,
         view: &TenantView,
     ) -> Result<ShardOp, Error> {
+        let provenance = call.provenance();
         let now = self.log_time();
         let may_be_replay = self.may_be_replay(provenance.trust, view);
         let (_, _, frame) = self.caches.of(view, now);
@@ -241,6 +241,7 @@ impl ShardLeader {
             CustomerEvent::Event(request) => {
                 let mut event = measure_event(&view.catalog, subject.profile, request, idempotency, &at);
                 event.order.iter_mut().for_each(|order| order.is_excess = provenance.is_excess);
+                event.record_key = call.record_key;
                 return Ok(ShardOp::Event(event));
             }
             CustomerEvent::Outcome(request) => request,
@@ -285,6 +286,7 @@ impl ShardLeader {
 
         let mut respond = plan_respond(&view.catalog, subject.profile, &escrow, planned, &at);
         respond.order.iter_mut().for_each(|order| order.is_excess = provenance.is_excess);
+        respond.record_key = call.record_key;
         respond.has_event_token = request.has_event_token;
         // The opt-out of a held-out customer has the time of its decision.
         respond.is_bare_opt_out = request.is_bare_opt_out() && request.decided_at.is_none();

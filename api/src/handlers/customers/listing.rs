@@ -14,6 +14,7 @@ use proffer_engine::profile::command::summary::{CapOwners, Reconciliation, Recor
 use proffer_engine::profile::ledger::event_log::EventBody;
 use proffer_engine::profile::ledger::facts::{Basis, Candidate, Fact, RefundId, Source};
 use proffer_engine::profile::ledger::readings::{ExportPosition, MergedIds};
+use proffer_engine::profile::ledger::record_keys::{ExportKeys, Mark};
 use proffer_engine::profile::state::Profile;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -27,6 +28,7 @@ use crate::limits::{EXPIRED_ORDERS_PER_EXPORT, EXPIRED_ORDERS_PER_LINE, LISTED_B
 use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::wire::history::expired_orders::{self, ListedExpiredOrder};
+use crate::wire::history::record_keys::{ListedIdentity, ListedPeriod};
 use crate::wire::history::summary::ListedSummary;
 use crate::wire::history::write_position;
 use crate::wire::value::Number;
@@ -123,6 +125,8 @@ struct ListedRecord<'a> {
     refund_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
+    #[serde(flatten)]
+    identity: ListedIdentity,
     #[serde(skip_serializing_if = "Option::is_none")]
     properties: Option<Properties>,
     /// True if a holdout kept the outcome's offer from the customer. Otherwise absent.
@@ -158,6 +162,9 @@ struct ListedRecord<'a> {
     /// With `summary`: the expired orders that the customer's summaries count.
     #[serde(skip_serializing_if = "Option::is_none")]
     expired_orders: Option<Vec<ListedExpiredOrder>>,
+    /// With `summary`: the period of the records with an id that the customer's summaries count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired_ids: Option<ListedPeriod>,
 }
 
 /// The period in which a calendar cap counts a record.
@@ -192,6 +199,7 @@ fn records<'a>(
     catalog: &'a TenantCatalog,
     profile: &ProfileView,
     stored: &Profile,
+    keys: &mut ExportKeys,
 ) -> Vec<(RecordId, ListedRecord<'a>)> {
     let record = |at, outcome, offer, category| {
         let outcome = Some(catalog.outcomes().word(outcome)?);
@@ -207,23 +215,31 @@ fn records<'a>(
             catalog.creatives().get(seen.creative).filter(|row| Some(&*row.body.offer_id.0) == record.offer_id);
         let channel = catalog.channels().id_of(seen.channel);
         let placement_id = catalog.placements().id_of(seen.placement());
+        let marks =
+            [Mark::of_outcome(seen.at(), IMPRESSION, seen.offer, None), Mark::of_implied(seen.at(), seen.offer)];
+        let identity = marks.into_iter().find_map(|mark| keys.take(seen.at(), mark)).into();
         let value = value.map(money);
         let creative_id = creative.map(|row| &*row.id);
         let implied_until = implied.remove(&(seen.offer, seen.at())).map(iso);
         Some((
             RecordId::Impression(index),
-            ListedRecord { creative_id, channel, placement_id, value, implied_until, ..record },
+            ListedRecord { creative_id, channel, placement_id, value, implied_until, identity, ..record },
         ))
     });
+    let impressions = Vec::from_iter(impressions);
 
     let outcomes = profile.interactions.iter().flat_map(|history| &history.outcomes);
     let outcomes = outcomes.enumerate().filter(|(_, of)| of.is_exported()).filter_map(|(index, of)| {
         let record = record(of.at, of.outcome, of.offer, of.category).filter(|record| record.offer_id.is_some())?;
         let channel = catalog.channels().id_of(of.channel);
         let placement_id = catalog.placements().id_of(of.placement);
-        let value = of.value.map(|amount| money(amount.value));
-        Some((RecordId::Outcome(index), ListedRecord { channel, placement_id, value, withheld: of.withheld, ..record }))
+        let value = of.value.map(|amount| amount.value);
+        let identity = keys.take(of.at, Mark::of_outcome(of.at, of.outcome, of.offer, value)).into();
+        let value = value.map(money);
+        let withheld = of.withheld;
+        Some((RecordId::Outcome(index), ListedRecord { channel, placement_id, value, withheld, identity, ..record }))
     });
+    let outcomes = Vec::from_iter(outcomes);
 
     let mut of_orders = Vec::new();
     for order in profile.interactions.iter().flat_map(|history| history.orders.iter()) {
@@ -236,7 +252,9 @@ fn records<'a>(
             let waits_for = order.awaits_order(&fact).then_some("order");
             let redeemer = has_several.then_some(fact.message.redeemer);
             let follows_order = fact.follows_order();
-            let line = ListedRecord { waits_for, redeemer, follows_order, ..line_of(catalog, fact, number) };
+            let mark = Mark::of_fact(order.hash, fact.claim, fact.message.refund.as_ref());
+            let identity = keys.take(fact.at, mark).into();
+            let line = ListedRecord { waits_for, redeemer, follows_order, identity, ..line_of(catalog, fact, number) };
             let line = match order.id.is_empty() {
                 true => ListedRecord { id: Some(format!("{:016x}", order.hash)), ..line },
                 false => ListedRecord { order_id: Some(order.id.clone()), ..line },
@@ -246,8 +264,10 @@ fn records<'a>(
     }
 
     let events = profile.interactions.iter().flat_map(|history| history.events.iter());
-    let events =
-        events.enumerate().map(|(index, event)| (RecordId::Event(index), line_of_event(catalog, event.at, event.body)));
+    let events = events.enumerate().map(|(index, event)| {
+        let identity = keys.take(event.at, Mark::of_event(event.at, &event.body)).into();
+        (RecordId::Event(index), ListedRecord { identity, ..line_of_event(catalog, event.at, event.body) })
+    });
 
     of_orders.into_iter().chain(events).chain(impressions).chain(outcomes).collect()
 }
@@ -279,12 +299,12 @@ fn waiting_claims<'a>(catalog: &'a TenantCatalog, profile: &Profile) -> Vec<List
     lines
 }
 
-/// Returns the lines from which an import gets the profile's records and counts.
+/// Returns the lines from which an import gets the profile's records and counts. The profile has all records from `since` on.
 fn history<'a>(
     catalog: &'a TenantCatalog,
     profile: &ProfileView,
     export: &'a Export,
-    now: Timestamp,
+    (since, now): (Timestamp, Timestamp),
 ) -> Vec<ListedRecord<'a>> {
     let at = instant_of(catalog, profile, now);
     let stored = profile.history();
@@ -308,23 +328,24 @@ fn history<'a>(
         line
     };
 
+    let mut keys = stored.interactions.as_ref().map(|history| history.export_keys()).unwrap_or_default();
+    let records = records(catalog, profile, &stored, &mut keys);
+
     // Each summary names the orders, because an import may get any of them alone.
     let expired = stored.interactions.as_ref().map(|history| history.orders_without_facts()).unwrap_or_default();
     let limit = EXPIRED_ORDERS_PER_LINE.min(EXPIRED_ORDERS_PER_EXPORT / summaries.len().max(1));
     let expired = expired_orders::write(&expired.shortened(limit));
+    let expired_ids = keys.expired(since).map(ListedPeriod::from);
     let summarize = |(index, (at, summary))| {
         let summary = Some(ListedSummary::of(catalog, summary)?);
         let expired_orders = Some(expired.clone());
-        let line = ListedRecord { timestamp: iso(at), summary, expired_orders, ..ListedRecord::default() };
+        let expired_ids = expired_ids.clone();
+        let line = ListedRecord { timestamp: iso(at), summary, expired_orders, expired_ids, ..ListedRecord::default() };
         Some((RecordId::Summary(index), line))
     };
 
     let summaries = summaries.into_iter().enumerate().filter_map(summarize);
-    let lines = records(catalog, profile, &stored)
-        .into_iter()
-        .chain(summaries)
-        .map(exempt)
-        .chain(waiting_claims(catalog, &stored));
+    let lines = records.into_iter().chain(summaries).map(exempt).chain(waiting_claims(catalog, &stored));
     lines.map(|line| ListedRecord { exported_by: &export.by, exported_at: &export.at, ..line }).collect()
 }
 
@@ -437,7 +458,7 @@ impl<'a> ListedProfile<'a> {
         let mut records = Vec::new();
         let mut empty_histories = Vec::new();
         if let Some(export) = export {
-            records = history(&found.view.catalog, profile, export, now);
+            records = history(&found.view.catalog, profile, export, (since, now));
             let merges = profile.interactions.iter().map(|history| &history.merges);
             set_positions(&mut records, since, MergedIds::of(merges.clone().flat_map(|merges| merges.joined())));
 

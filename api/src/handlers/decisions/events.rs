@@ -6,6 +6,7 @@ use proffer_cluster::requests::{Call, Responded};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::measuring::{EventRequest, NUMBER_MAX};
+use proffer_engine::profile::ledger::record_keys::RecordKey;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::orders::{
@@ -48,8 +49,9 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     refuse_null_refund(&value, "value", request.order.as_ref())?;
     ctx.note_customer(&request.customer);
 
+    let record_key = Some(RecordKey::of_event(key, &request.event_type));
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("events", key, &value));
-    let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
+    let call = Call { idempotency: Some(key), record_key, ..Call::until(ctx.deadline) };
 
     // A refund changes its order, whatever its type.
     let is_refund = request.order.as_ref().is_some_and(|order| order.refund.is_some());

@@ -11,6 +11,7 @@ use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut
 use proffer_engine::model::settings::Sentiment;
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::{DecisionId, Release as ReleaseRequest};
+use proffer_engine::profile::ledger::record_keys::RecordKey;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
@@ -50,8 +51,9 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     let request = read(&ctx, &body, key).await?;
     refuse_null_refund(&value, "conversionValue", request.order.as_ref())?;
 
+    let record_key = Some(RecordKey::of_outcome(key, &ctx.view.catalog, request.outcome, request.offer));
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("respond", key, &value));
-    let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
+    let call = Call { idempotency: Some(key), record_key, ..Call::until(ctx.deadline) };
     let waiting_for_order = is_waiting_refund(&ctx, &request.customer, request.order.as_ref()).await?;
     let responded = ctx.handle().respond(request, call).await?;
 

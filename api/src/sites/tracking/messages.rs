@@ -17,6 +17,7 @@ use proffer_engine::profile::command::Idempotency;
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::ledger::contribution::OrderError;
+use proffer_engine::profile::ledger::record_keys::RecordKey;
 use proffer_engine::profile::records::{LogRecord, RecordBody, RejectedEvent, ValueLimit};
 use proffer_engine::time::{Day, Timestamp};
 use proffer_engine::value::Value;
@@ -420,7 +421,8 @@ impl Sender<'_> {
         if is_counted || event.order.is_some() {
             let call = self.call(&message.id, "event", &person).0;
             let is_excess = event.order.is_some() && self.page.is_some_and(|page| page.is_excess(&person));
-            let recorded = ctx.handle().event(event.clone(), Call { is_excess, ..call }).await;
+            let record_key = Some(RecordKey::of_event(&message.id, name));
+            let recorded = ctx.handle().event(event.clone(), Call { is_excess, record_key, ..call }).await;
             if matches!(recorded, Err(Error::Order(OrderError::TooManyFromPages))) {
                 self.log_rejected_order(ValueLimit::OrdersPerDay, message, &event, &person);
             }

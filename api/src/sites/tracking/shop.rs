@@ -14,6 +14,7 @@ use proffer_engine::profile::command::CountEvent;
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::ledger::facts::{Order, OrderReport};
+use proffer_engine::profile::ledger::record_keys::RecordKey;
 use proffer_engine::profile::records::{
     Dimensions, LogRecord, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted, ValueLimit,
 };
@@ -309,6 +310,8 @@ impl Sender<'_> {
             None => format!("day {}", Day::of(ctx.now()).0),
         };
         let (call, key) = self.call(&id, &format!("{} {}", request.outcome, request.offer.0), person);
+        let record_key = RecordKey::of_outcome(&message.id, catalog, request.outcome, request.offer);
+        let call = Call { record_key: Some(record_key), ..call };
 
         let Some(page) = self.page else { return Ok(ctx.handle().respond(request, call).await.map(drop)?) };
         let reach = page.reach(request.offer);

@@ -1,6 +1,7 @@
 //! A line of an import of history.
 
 pub(crate) mod expired_orders;
+pub(crate) mod record_keys;
 pub(crate) mod summary;
 
 use proffer_engine::model::settings::currency::Currency;
@@ -39,7 +40,14 @@ record! {
         /// Properties of an event, by which metrics can filter and group.
         pub properties: Facts => "properties" = Facts::default(),
         /// Your id for the record. Records with the same id, customer, offer and outcome or type count once.
+        /// That includes a live call with this idempotency key or `messageId`.
         pub id: Option<Name> => "id" = None,
+        /// Set by an export of profiles: a hash of the `id` that the record was imported with.
+        pub id_hash: Option<Name> => "idHash" = None,
+        /// Set by an export of profiles: a hash of the idempotency key or the `messageId` of the record's live call.
+        pub key_hash: Option<Name> => "keyHash" = None,
+        /// True if the line repeats none of the customer's records whose ids have expired. Otherwise a line from their period is refused.
+        pub distinct: bool => "distinct" = false,
         /// The order that the line reports, with its total as `value`, or that the line refunds.
         pub order_id: Option<Name> => "orderId" = None,
         /// Your id for a refund of the order. The line then has a negative `value`.
@@ -88,6 +96,8 @@ record! {
         /// Set by an export of profiles, with `summary`: the expired orders that the customer's summaries count.
         /// An exported summary is refused without this field.
         pub expired_orders: Option<Vec<ExpiredOrderLine>> => "expiredOrders" = None,
+        /// Set by an export of profiles, with `summary`: the period of the records with an id that the customer's summaries count.
+        pub expired_ids: Option<PeriodLine> => "expiredIds" = None,
         /// True to remove the record that this line has imported before.
         pub deleted: bool => "deleted" = false,
     }
@@ -105,6 +115,16 @@ record! {
     pub struct CapPeriodLine {
         /// The `key` of one of the offer's profile caps.
         pub cap: Name => "cap",
+        /// The start of the period.
+        pub from: Name => "from",
+        /// The end of the period.
+        pub until: Name => "until",
+    }
+}
+
+record! {
+    /// A period of time.
+    pub struct PeriodLine {
         /// The start of the period.
         pub from: Name => "from",
         /// The end of the period.

@@ -474,7 +474,7 @@ async fn a_large_profile_moves_once_and_still_gets_decisions() {
     let old = shop().await;
     let new = shop().await;
     for shop in [&old, &new] {
-        shop.set_quotas(json!({"factBytes": 12_000})).await;
+        shop.set_quotas(json!({"factBytes": 23_000})).await;
         shop.put("settings", json!({"outcomeWindowDays": 1})).await;
         shop.put("offers/a", json!({"caps": []})).await;
     }

@@ -158,7 +158,7 @@ async fn why_not_says_that_a_profile_is_too_full_for_pages() {
     shop.activity().await;
     shop.post("sites", json!({"name": "Web", "kind": "proffer", "siteKey": "web", "slots": [{"activityId": "Start"}]}))
         .await;
-    shop.set_quotas(json!({"factBytes": 1_500})).await;
+    shop.set_quotas(json!({"factBytes": 1_800})).await;
 
     for is_full in [false, true] {
         let why = shop.get("why-not?customerId=ann&offerId=A").await;

@@ -78,7 +78,7 @@ pub(super) async fn track(shop: &Shop, customer: &str, properties: Value) -> Val
     send_order(shop, customer, &shop.fresh_key(), properties).await
 }
 
-async fn send_order(shop: &Shop, customer: &str, id: &str, properties: Value) -> Value {
+pub(super) async fn send_order(shop: &Shop, customer: &str, id: &str, properties: Value) -> Value {
     let message = json!({"type": "track", "event": "Order Completed", "userId": customer, "messageId": id, "properties": properties});
     let credentials = STANDARD.encode(format!("{}:", key_of(Role::Channel)));
     let request = Request::post("/v1/batch").header("Authorization", format!("Basic {credentials}"));

@@ -476,6 +476,9 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         | Refusal::ExpiredOrderInSummary
         | Refusal::OrderExpired(_)
         | Refusal::RefundOfExpiredOrder(_)
+        | Refusal::OrderOfOneCopy
+        | Refusal::KeyExpired
+        | Refusal::KeyInSummary
         | Refusal::NeedsSingleRows
         | Refusal::TooManyCodes
         | Refusal::Malformed(_)

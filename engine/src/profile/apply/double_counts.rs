@@ -18,7 +18,7 @@ use crate::time::Timestamp;
 type Side<'a> = (&'a [&'a CustomerId], &'a InteractionHistory);
 
 /// Checks that a merge counts nothing again that one profile has counted for good. O(orders + receipts) if one of them has
-/// expired orders, or has imported summaries or the export of a merged customer.
+/// expired orders or keys, or has imported summaries or the export of a merged customer.
 ///
 /// # Errors
 /// An order has expired in one profile, or one profile would refuse what the other has imported.
@@ -33,6 +33,9 @@ pub(super) fn check_merge(source: Side<'_>, target: Side<'_>, now: Timestamp) ->
         let expired = &one.expired_orders;
         if expired.may_overlap(&other.expired_orders) || other.orders_among(expired).next().is_some() {
             return Err(Unmergeable::OrderExpired);
+        }
+        if one.refuses_lines_of(other) {
+            return Err(Unmergeable::KeyExpired(side));
         }
     }
     Ok(())

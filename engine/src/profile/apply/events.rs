@@ -4,6 +4,9 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::Event;
 use crate::profile::ledger::event_log::EventFact;
+use crate::profile::ledger::facts::Order;
+use crate::profile::ledger::record_keys::{Caller, KeyedCall, Mark, OrderRole};
+use crate::profile::packed::timed_log::Timed;
 use crate::profile::state::Profile;
 use crate::profile::state::metrics::{MetricUpdates, Trigger};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -21,26 +24,55 @@ impl<L: StateReader> Draft<'_, L> {
         let at = event.at.map_or(self.now(), |at| at.min(self.now()));
         match event.order.as_deref() {
             Some(order) if self.repeats_erased_order(&profile, order)? => {}
-            Some(order) => {
-                self.check_order_is_own(&id, &profile, order)?;
-                let fact = order.fact(self.trust.into(), at, None, &event.metrics.feeds);
-                let recorded = self.record_fact(&id, &mut profile, order, &fact, Default::default())?;
-                profile.interactions.get_or_insert_default().metrics.forget(&event.metrics.deleted);
-
-                answer = recorded.answer;
-                self.log_outcomes(&id, recorded.records, answer);
-            }
-            None => {
-                let fact = |body| EventFact::new(self.trust.into(), at, body, &event.metrics.feeds, at);
-                if let Some(fact) = event.body.as_ref().and_then(fact) {
-                    profile.interactions.get_or_insert_default().events.push(&fact);
-                }
-                profile.update_metrics(&event.metrics, Trigger::Itself, at);
-            }
+            Some(order) => answer = self.record_order_event(&id, &mut profile, (event, order), at)?,
+            None if profile.has_forgotten_line(event.record_key, at) => answer.duplicate = true,
+            None => self.record_plain_event(&mut profile, event, at)?,
         }
         self.keep_answer(KeyKind::Event, &id, &event.idempotency, answer);
         self.store_profile(id, profile);
         Ok(Outcome::Responded(answer))
+    }
+
+    fn record_order_event(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        (event, order): (&Event, &Order),
+        at: Timestamp,
+    ) -> Result<Responded, Refusal> {
+        self.check_order_is_own(id, profile, order)?;
+        let mark = Mark::of_fact(order.hash, None, order.message.refund.as_ref());
+        let call = event.record_key.map(|key| KeyedCall::new(key, at, mark, &event.metrics.feeds));
+        let caller = Caller::new(self.trust, order.message.amount);
+        let call = call.map(|call| KeyedCall { role: OrderRole::of(Some(order)), caller, ..call });
+        let has_line = self.withdraw_lines_of(profile, call.as_ref())?;
+
+        let fact = order.fact(self.trust.into(), at, None, &event.metrics.feeds);
+        let recorded = self.record_fact(id, profile, order, &fact, Default::default())?;
+        let history = profile.interactions.get_or_insert_default();
+        history.metrics.forget(&event.metrics.deleted);
+        history.note_call(call.filter(|_| has_line || recorded.is_new));
+
+        self.log_outcomes(id, recorded.records, recorded.answer);
+        Ok(recorded.answer)
+    }
+
+    fn record_plain_event(&mut self, profile: &mut Profile, event: &Event, at: Timestamp) -> Result<(), Refusal> {
+        let feeds = &event.metrics.feeds;
+        if let Some(fact) = event.body.as_ref().and_then(|body| EventFact::new(self.trust.into(), at, body, feeds, at))
+        {
+            let call = event.record_key.map(|key| KeyedCall::new(key, at, Mark::of_event(at, &fact.body), feeds));
+            let caller = Caller::new(self.trust, fact.body.amount);
+            let call = call.map(|call| KeyedCall { until: fact.until(), caller, ..call });
+            self.withdraw_lines_of(profile, call.as_ref())?;
+
+            let history = profile.interactions.get_or_insert_default();
+            history.events.push(&fact);
+            history.note_call(call);
+        }
+
+        profile.update_metrics(&event.metrics, Trigger::Itself, at);
+        Ok(())
     }
 }
 

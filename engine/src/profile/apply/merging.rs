@@ -95,6 +95,19 @@ pub enum Unmergeable {
          until then, send opt-outs to both ids"
     )]
     RefusedExport(MergeSide),
+    /// One profile has imported an order, and the other has the same record without that order.
+    #[error(
+        "one profile has imported a line with an orderId, and the other has a record with the same id but without an \
+         orderId; import that line again with \"deleted\": true, and then merge; until then, send opt-outs to both ids"
+    )]
+    OrderOfOneCopy,
+    /// The profile on this side has imported old lines that may repeat the other one's records, whose keys have aged.
+    #[error(
+        "the {0} profile has imported lines with an id that may repeat the other profile's live calls, whose ids have \
+         expired (historySeconds); import the lines from that time again with \"deleted\": true, merge, and then import \
+         those that have not counted yet with \"distinct\": true; until then, send opt-outs to both ids"
+    )]
+    KeyExpired(MergeSide),
 }
 
 /// One of the two profiles of a merge.
@@ -514,6 +527,7 @@ impl<L: StateReader> Draft<'_, L> {
         self.merge_receipts(profile, &receipts);
         self.withdraw_guesses(profile, replaced);
         self.merge_facts(&id, profile, &orders);
+        self.rank_copies(profile).map_err(Refusal::Unmergeable)?;
         self.follow_links(&id, profile);
 
         // The clock of the source's shard may be ahead.

@@ -241,6 +241,25 @@ pub enum Refusal {
          again; if the refund has not counted yet, see \"Expired orders\" in the reference of history"
     )]
     RefundOfExpiredOrder(String),
+    /// A line names an order, and a copy of its record that outranks it does not.
+    #[error(
+        "a line for this customer has an orderId, but the live call or the exported record with the same id has none, so \
+         the order's refunds would lower nothing; send the orderId in both or in neither"
+    )]
+    OrderOfOneCopy,
+    /// A line with an id may repeat a record whose key has aged.
+    #[error(
+        "a line for this customer has an id and may repeat a live call, but the ids of that time have expired \
+         (historySeconds); leave out the lines that have counted already, and give the others \"distinct\": true"
+    )]
+    KeyExpired,
+    /// An exported summary may count records that the profile has too.
+    #[error(
+        "a summary for this customer counts records from the period in its expiredIds, and this tenant has records with \
+         an id from that period too; if they are other records, give the summaries \"distinct\": true; otherwise see \
+         \"Refused exports\" in the reference of history"
+    )]
+    KeyInSummary,
     /// A table of profiles has a row that needs a command of its own. The caller must send each row as a patch.
     #[error("the rows of this table must be written one by one")]
     NeedsSingleRows,

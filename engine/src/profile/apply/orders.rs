@@ -224,13 +224,25 @@ impl<L: StateReader> Draft<'_, L> {
         }
         self.check_order_is_own(id, profile, order)?;
 
+        let keyed = respond.keyed_call(self.now(), self.trust);
         if order.is_mention {
+            let counts = |profile: &Profile| {
+                profile.order(order.hash).is_some_and(|stored| stored.claim_like(&respond.claim()).is_some())
+            };
+            let has_counted = counts(profile);
             let candidate = Candidate::new(respond, order, Basis::Mention, self.trust);
             self.record_candidate(id, profile, (order, order.hash), candidate);
+
+            // A mention that has to wait may never count, so it leaves its line alone.
+            let keyed = keyed.filter(|_| !has_counted && counts(profile));
+            self.withdraw_lines_of(profile, keyed.as_ref())?;
+            profile.interactions.get_or_insert_default().note_call(keyed);
             return Ok(Responded::default());
         }
 
         let mut claim = Claim { origin: self.origin(), proposition: respond.proposition, ..respond.claim() };
+
+        let has_line = self.withdraw_lines_of(profile, keyed.as_ref())?;
 
         let mut answer = Responded::default();
         let cost = match order.is_refund() {
@@ -239,8 +251,10 @@ impl<L: StateReader> Draft<'_, L> {
         };
 
         let fact = order.fact(self.trust.into(), self.now(), Some(claim), &respond.metrics.feeds);
-        let Recorded { answer: of_refund, mut records, .. } = self.record_fact(id, profile, order, &fact, cost)?;
-        profile.interactions.get_or_insert_default().metrics.forget(&respond.metrics.deleted);
+        let Recorded { answer: of_refund, mut records, is_new } = self.record_fact(id, profile, order, &fact, cost)?;
+        let history = profile.interactions.get_or_insert_default();
+        history.metrics.forget(&respond.metrics.deleted);
+        history.note_call(keyed.filter(|_| has_line || is_new && !answer.repeat));
 
         // The log has a record of each call, even if the call changes no report.
         let mut call = LoggedOutcome { proposition: claim.proposition, ..respond.logged(self.origin()) };

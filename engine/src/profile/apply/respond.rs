@@ -20,6 +20,7 @@ use crate::profile::ledger::facts::Claim;
 use crate::profile::ledger::offer_facts::{
     Evidence, Implied, OutcomeFact, OwnCount, PropositionFact, PropositionId, Review,
 };
+use crate::profile::ledger::record_keys::{Caller, KeyedCall, Mark, OrderRole};
 use crate::profile::records::{Dimensions, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::{Feed, Trigger};
 use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation};
@@ -52,6 +53,9 @@ impl<L: StateReader> Draft<'_, L> {
             Some(order) => self.record_order(&id, &mut profile, respond, order)?,
             None if respond.opt_out.is_some() && !self.has_room(&profile, Write::Reversal) => {
                 self.log_only(&id, respond)
+            }
+            None if profile.has_forgotten_line(respond.record_key, self.now()) => {
+                Responded { duplicate: true, ..Responded::default() }
             }
             None => self.record(&id, &mut profile, respond)?,
         };
@@ -90,6 +94,19 @@ impl<L: StateReader> Draft<'_, L> {
             Trust::Token(_) | Trust::Anonymous(_) => respond.is_first_of_day(profile, now),
         };
 
+        // A page's repeats must take no room. The line comes out first, so that the call gets its cap units.
+        let has_key = !repeat || self.trust == Trust::Key;
+        let trust = self.trust;
+        let call_at = |at| respond.keyed_call(at, trust).filter(|_| has_key);
+        self.withdraw_lines_of(profile, call_at(now).as_ref())?;
+
+        // A repeat, and a view that confirms an implied impression, belong to an earlier record.
+        let mut recorded_at = now;
+        if repeat {
+            let first = named_outcomes(profile, respond).find(|known| known.outcome == respond.outcome);
+            recorded_at = first.map_or(now, |first| first.shown.at());
+        }
+
         let mut logged = respond.logged(self.origin());
         let mut charge = Charge::default();
         if !repeat && !respond.withheld {
@@ -99,6 +116,7 @@ impl<L: StateReader> Draft<'_, L> {
             let joined = self.join(id, profile, respond, now, &mut answer)?;
             logged.proposition = joined.proposition;
             answer.repeat = joined.confirmed.is_some();
+            recorded_at = joined.confirmed.as_ref().map_or(now, |(implied, _)| implied.at());
             charge = self.count(id, profile, respond, joined, &mut answer);
         } else if repeat && respond.outcome == IMPRESSION && respond.value.is_some() {
             profile.confirm_decisions_impression(respond, now);
@@ -106,6 +124,8 @@ impl<L: StateReader> Draft<'_, L> {
             let fact = respond.implying_fact(self.origin(), now);
             profile.interactions.get_or_insert_default().offers.withheld.push(fact);
         }
+
+        profile.interactions.get_or_insert_default().note_call(call_at(recorded_at));
 
         if respond.is_bare_opt_out {
             logged.uncounted = Some(Uncounted::Ignored);
@@ -202,7 +222,11 @@ impl<L: StateReader> Draft<'_, L> {
             respond.outcome == IMPRESSION || named_outcomes(profile, respond).any(|known| known.outcome == IMPRESSION);
         let fact = if is_shown { respond.fact(self.origin(), at) } else { respond.implying_fact(self.origin(), at) };
 
+        let implied = respond.keyed_implied(self.now()).filter(|_| !is_shown && !answer.repeat);
+        let has_line = self.withdraw_lines_of(profile, implied.as_ref())?;
         let joined = self.add_outcome(id, profile, fact, answer);
+        profile.interactions.get_or_insert_default().note_call(implied.filter(|_| has_line || joined.has_implied));
+
         if let Some(reservations) = reservations {
             if respond.order.is_some() && joined.proposition.is_none() && !answer.repeat {
                 return Err(Refusal::NotProposed);
@@ -495,6 +519,28 @@ impl Respond {
     fn revenue(&self) -> Micros {
         let earns = self.order.is_none() && self.outcome != IMPRESSION && self.sentiment != Sentiment::Negative;
         self.value.filter(|_| earns).unwrap_or_default().value
+    }
+
+    /// Returns the key of the call, whose record has the time `at`; `None` for an opt-out, which no line can repeat.
+    pub(super) fn keyed_call(&self, at: Timestamp, trust: Trust) -> Option<KeyedCall> {
+        let key = self.record_key.filter(|_| self.opt_out.is_none())?;
+        let mark = match self.order.as_deref() {
+            None => Mark::of_outcome(at, self.outcome, self.offer, self.value.map(|amount| amount.value)),
+            Some(order) => Mark::of_fact(order.hash, Some(self.claim()), order.message.refund.as_ref()),
+        };
+
+        let caller = if self.outcome == IMPRESSION { Caller::Server } else { Caller::new(trust, self.value) };
+        Some(KeyedCall {
+            role: OrderRole::of(self.order.as_deref()),
+            caller,
+            ..KeyedCall::new(key, at, mark, self.own_feeds())
+        })
+    }
+
+    /// Returns the key of the impression that the outcome implies at the time `at`. Another cluster implies it too, if it gets the call.
+    fn keyed_implied(&self, at: Timestamp) -> Option<KeyedCall> {
+        let feeds = self.metrics.feeds.iter().filter(|feed| feed.trigger != Trigger::Itself);
+        Some(KeyedCall::new(self.record_key?.of_implied(), at, Mark::of_implied(at, self.offer), feeds))
     }
 
     /// Returns true if the outcome names no decision and no order, so that its own count follows its link.

@@ -174,6 +174,8 @@ impl InteractionHistory {
             impression_values: _,
             answered: _,
             expired_orders: _,
+            call_keys: _,
+            expired_keys: _,
             lapsed: _,
             due: _,
             // These describe the visitor.

@@ -234,7 +234,7 @@ pub fn measure_event(
     let is_stored = order.is_none() && !feeds.is_empty();
     let body = is_stored.then(|| EventBody::of(catalog, &happening, request.value));
     let metrics = MetricUpdates { feeds, deleted: gone(catalog, profile) };
-    Box::new(Event { tenant, customer, idempotency, order, body, metrics, at: past })
+    Box::new(Event { tenant, customer, idempotency, record_key: None, order, body, metrics, at: past })
 }
 
 impl EventBody {

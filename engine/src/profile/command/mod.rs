@@ -40,6 +40,7 @@ use crate::profile::command::table::ProfileTable;
 use crate::profile::command::trust::Caller;
 use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::Order;
+use crate::profile::ledger::record_keys::RecordKey;
 use crate::profile::records::state::LogUpdate;
 use crate::profile::records::{DecisionFacts, Inherited, LoggedSelection};
 use crate::profile::slots::{Slot, SlotKey};
@@ -559,6 +560,8 @@ pub struct Respond {
     pub is_bare_opt_out: bool,
     /// True if the outcome came with a site's event token, with which each outcome type counts only once.
     pub has_event_token: bool,
+    /// The key by which a line of an import is the same record; `None` if the sender has given no id.
+    pub record_key: Option<RecordKey>,
     /// The holdouts by which a merge decides `withheld` again; `None` for an order, and if the sender has left no doubt.
     pub holdouts: Option<Holdouts>,
     /// The changes to behavioral metrics, for the outcome and for the impression that it may imply.
@@ -583,6 +586,8 @@ pub struct Event {
     pub customer: CustomerId,
     /// The key under which the event counts once.
     pub idempotency: Idempotency,
+    /// See [`Respond::record_key`].
+    pub record_key: Option<RecordKey>,
     /// The order or refund that the event reports.
     pub order: Option<Box<Order>>,
     /// The event itself, if it has no order and a metric counts it.

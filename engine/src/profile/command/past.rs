@@ -22,6 +22,7 @@ use crate::profile::ledger::expired_orders::ExpiredOrders;
 use crate::profile::ledger::facts::{Basis, Claim, Order, OrderReport, Source};
 use crate::profile::ledger::readings::{Export, ExportPosition};
 use crate::profile::ledger::receipts::plain_digest;
+use crate::profile::ledger::record_keys::Identity;
 use crate::profile::records::{Dimensions, Uncounted};
 use crate::profile::state::metrics::{Feed, Tally, Trigger};
 use crate::profile::state::view::Instant;
@@ -167,6 +168,14 @@ pub struct PastRecord {
     pub(crate) names_redeemer: bool,
     /// For the summary of an export: the orders that the export's summaries count.
     pub summarized: ExpiredOrders,
+    /// For the summary of an export: the period of the records with an id that the export's summaries count.
+    pub summarized_period: Option<Span>,
+    /// The key by which a live call or another line is the same record; `None` for a line without an id.
+    pub identity: Option<Identity>,
+    /// True if the sender says that the line repeats no record whose key has aged.
+    pub is_distinct: bool,
+    /// True if the record is older than the tenant's history.
+    pub(crate) is_aged: bool,
 }
 
 /// The entry that a past record adds to its profile's history.
@@ -309,6 +318,10 @@ impl PastRecord {
             caps,
             fixed_caps: Vec::new(),
             summarized: ExpiredOrders::default(),
+            summarized_period: None,
+            identity: None,
+            is_distinct: false,
+            is_aged: now.now.since_ms(at) >= catalog.quotas().history_ms(),
             feeds,
             order,
             claim,

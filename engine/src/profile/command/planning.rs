@@ -141,6 +141,7 @@ pub fn plan_respond(
         withheld: request.withheld,
         is_bare_opt_out: false,
         has_event_token: false,
+        record_key: None,
         holdouts,
         metrics: MetricUpdates::default(),
     }

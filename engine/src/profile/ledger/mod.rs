@@ -1,8 +1,8 @@
 //! The ledger of a customer (docs/adr/0079).
 //!
 //! A profile stores the reports of its orders ([`facts`]) in a [`fact_set::FactSet`], its other events in an
-//! [`event_log`], and its recent propositions and outcomes in [`offer_facts`].
-//! Two pure functions read them: [`contribution`] says what the facts of an order count,
+//! [`event_log`], and its recent propositions and outcomes in [`offer_facts`]. The facts without an order are known by their
+//! [`record_keys`]. Two pure functions read the facts: [`contribution`] says what those of an order count,
 //! and `attribution` joins outcomes to propositions. Counters and links are a cache of that, which `apply/booking.rs`
 //! and `apply/linking/` keep up to date.
 
@@ -16,5 +16,6 @@ pub mod facts;
 pub mod offer_facts;
 pub mod readings;
 pub mod receipts;
+pub mod record_keys;
 mod refunds;
 mod repeats;

@@ -276,6 +276,11 @@ impl Readings {
         forgetful.any(|known| !known.is_of(export) || position.is_none_or(|position| known.has(&position.own_line())))
     }
 
+    /// Returns true if the receipts of some reading were dropped for lack of room.
+    pub(crate) fn have_forgotten(&self) -> bool {
+        self.0.iter().any(|known| known.forgotten_until.is_some())
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

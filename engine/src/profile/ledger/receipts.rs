@@ -8,9 +8,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec;
 use crate::collections::SortDyn;
-use crate::keys::{CapKey, MetricKey, Micros, OfferKey};
+use crate::keys::{CapKey, Micros, OfferKey};
 use crate::profile::command::past::Total;
 use crate::profile::ledger::readings::{Export, Readings};
+use crate::profile::ledger::record_keys::{KeyedLine, MetricVersion, RecordKey};
 use crate::profile::packed::derived::Derived;
 use crate::profile::packed::impressions::Impressions;
 use crate::profile::state::metrics::Feed;
@@ -21,18 +22,18 @@ use crate::time::{HOUR_MS, Timestamp};
 const INDEXED_BYTES: usize = 56;
 
 /// The size of the encoding of a table without receipts, in bytes.
-const EMPTY_TABLE_BYTES: usize = 17;
+const EMPTY_TABLE_BYTES: usize = 18;
 
 /// The size of a [`Table`] in its `Arc`. Replicas must agree on weights, and the size of a lock depends on the platform.
-const TABLE_BYTES: usize = 216;
+const TABLE_BYTES: usize = 240;
 
 /// The content hash and the effects of one imported record, kept to recognize and to undo it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Receipt {
     /// A hash of the fields that a correction can change; `None` for a line that has no identity besides those fields.
     pub(crate) content: Option<u32>,
-    /// The metrics that count the record and cannot take it back, each with its generation.
-    pub(crate) settled: Vec<(MetricKey, u32)>,
+    /// The metrics that count the record and cannot take it back.
+    pub(crate) settled: Vec<MetricVersion>,
     /// `None` once the import is older than the tenant's history.
     pub(crate) effects: Option<Effects>,
 }
@@ -46,6 +47,8 @@ pub(crate) struct Effects {
     pub(crate) export: Option<Export>,
     /// A hash of the customer id of a line that has no identity and no export. A merge keeps equal lines apart by it.
     pub(crate) scope: Option<u32>,
+    /// Present if the line has an id.
+    pub(crate) key: Option<KeyedLine>,
     pub(crate) stored: Stored,
     /// The profile caps that count the record.
     pub(crate) caps: Vec<CapKey>,
@@ -89,6 +92,8 @@ struct Table {
     /// The digest of each receipt and its range in `bytes`, sorted. After a merge, the digest of an exported record can occur twice.
     index: Vec<(u64, Range<u32>)>,
     bytes: Vec<u8>,
+    /// The key and the digest of each receipt that has a key, sorted.
+    keys: Vec<(RecordKey, u64)>,
     /// The receipts that are not in `bytes`, because they follow from their impressions.
     batches: Vec<Batch>,
     /// No receipt with effects was imported before this time.
@@ -134,6 +139,7 @@ impl Batch {
             at: seen.at(),
             export: None,
             scope: Some(self.scope),
+            key: None,
             stored: Stored::Impression(seen.without_import_mark().moved_to(Timestamp(0)), None),
             caps: Vec::new(),
             feeds: Vec::new(),
@@ -170,11 +176,19 @@ impl Receipt {
         self.effects.as_ref().map_or(Timestamp(0), |effects| effects.at)
     }
 
+    pub(crate) fn key(&self) -> Option<KeyedLine> {
+        self.effects.as_ref()?.key
+    }
+
+    /// Returns true if another copy of the record counts in place of this line.
+    pub(crate) fn is_outranked(&self) -> bool {
+        self.key().is_some_and(|line| line.is_outranked)
+    }
+
     /// Returns true if the metric of `feed` has counted the record.
     pub(crate) fn has_fed(&self, feed: &Feed) -> bool {
-        let metric = (feed.metric, feed.generation);
         let mut open = self.effects.iter().flat_map(|effects| &effects.feeds);
-        self.settled.contains(&metric) || open.any(|known| (known.metric, known.generation) == metric)
+        self.settled.contains(&feed.version()) || open.any(|known| known.version() == feed.version())
     }
 }
 
@@ -185,8 +199,8 @@ impl Table {
 
     /// O(readings + batches).
     fn measure(&self) -> Sizes {
-        let lists =
-            size_of_val(&*self.index) + size_of_val(&*self.twins) + size_of_val(&*self.guesses) + self.bytes.len();
+        let indexes = size_of_val(&*self.index) + size_of_val(&*self.keys);
+        let lists = indexes + size_of_val(&*self.twins) + size_of_val(&*self.guesses) + self.bytes.len();
         let mut sizes = Sizes {
             weight: TABLE_BYTES + lists + self.readings.weight(),
             saved_by_batches: 0,
@@ -249,6 +263,26 @@ impl Receipts {
             .flat_map(|table| table.index.iter().filter_map(|(digest, range)| Some((*digest, table.read(range)?))))
     }
 
+    /// Returns the distinct keys of the lines, sorted.
+    pub(crate) fn keys(&self) -> Vec<RecordKey> {
+        let mut keys = Vec::from_iter(self.0.iter().flat_map(|table| &table.keys).map(|(key, _)| *key));
+        keys.dedup();
+        keys
+    }
+
+    /// Returns the digests and the receipts of the lines with this key. O(log receipts) if there are none.
+    pub(crate) fn with_key(&self, key: RecordKey) -> impl Iterator<Item = (u64, Receipt)> {
+        let keys = self.0.as_ref().map_or(&[][..], |table| &table.keys);
+        let rest = &keys[keys.partition_point(|(known, _)| *known < key)..];
+        let digests = rest.chunk_by(PartialEq::eq).map(|equal| equal[0]).take_while(move |(known, _)| *known == key);
+        digests.flat_map(|(_, digest)| self.all_of(digest).map(move |receipt| (digest, receipt)))
+    }
+
+    /// Returns the time and the key of each line that has one. O(receipts).
+    pub(crate) fn keyed_lines(&self) -> impl Iterator<Item = (Timestamp, KeyedLine)> {
+        self.indexed().filter_map(|(_, receipt)| Some((receipt.at(), receipt.key()?)))
+    }
+
     /// Returns the occurrences that metrics can still take back, each with its time.
     pub(crate) fn occurrences(&self) -> impl Iterator<Item = (Feed, Timestamp)> {
         let effects = self.indexed().filter_map(|(_, receipt)| receipt.effects);
@@ -269,6 +303,10 @@ impl Receipts {
             let batch = &mut table.batches[place];
             batch.imported_at = batch.imported_at.max(new.imported_at);
             return batch.impressions.insert(seen.imported());
+        }
+
+        if let Some(entry) = receipt.key().map(|line| (line.identity.key, digest)) {
+            table.keys.insert(table.keys.partition_point(|known| *known < entry), entry);
         }
 
         let offset = table.bytes.len() as u32;
@@ -338,11 +376,16 @@ impl Receipts {
         Some(receipt)
     }
 
-    fn take_indexed(&mut self, digest: u64) -> Option<Receipt> {
+    /// Removes the first receipt with this digest that is in no batch, and returns it. O(receipts).
+    pub(crate) fn take_indexed(&mut self, digest: u64) -> Option<Receipt> {
         let receipt = self.all_of(digest).next()?;
         let table = self.table_mut();
         let (_, gone) = table.index.remove(table.place_of(digest)?);
         table.bytes.drain(gone.start as usize..gone.end as usize);
+        if let Some(place) = receipt.key().and_then(|line| table.keys.binary_search(&(line.identity.key, digest)).ok())
+        {
+            table.keys.remove(place);
+        }
 
         let length = gone.end - gone.start;
         for (_, range) in table.index.iter_mut().filter(|(_, range)| range.start >= gone.end) {
@@ -423,6 +466,7 @@ impl Receipts {
         if let Some(table) = self.0.as_mut().and_then(Arc::get_mut) {
             table.index.shrink_to_fit();
             table.bytes.shrink_to_fit();
+            table.keys.shrink_to_fit();
             table.batches.shrink_to_fit();
             table.batches.iter_mut().for_each(|batch| batch.impressions.share_chunks(impressions));
         }

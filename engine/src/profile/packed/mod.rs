@@ -8,6 +8,7 @@ pub mod shared_list;
 pub(super) mod sparse;
 #[cfg(test)]
 mod tests;
+pub mod timed_log;
 pub mod values;
 
 use integer_encoding::VarInt;

@@ -110,6 +110,10 @@ impl InteractionHistory {
         self.metrics.take_in(other.metrics);
         let uplift = self.experiments.take_in(other.experiments);
         self.events.take_in(&other.events);
+        self.call_keys.0.take_in(&other.call_keys.0);
+        if let Some(expired) = other.expired_keys {
+            self.expired_keys.get_or_insert_default().take_in(&expired);
+        }
         Ok(uplift)
     }
 

@@ -140,14 +140,15 @@ impl Profile {
                 && self.exposures.is_empty())
     }
 
-    /// Returns the time of the oldest impression, outcome, event or import that `trim_history` can drop.
+    /// Returns the time of the oldest impression, outcome, event, import or key that `trim_history` can drop.
     pub fn history_start(&self) -> Option<Timestamp> {
         let can_fold = self.interactions.as_ref().is_none_or(|history| history.can_fold());
         let impression = self.exposures.first_at().filter(|_| can_fold);
         let outcome = self.outcomes().first().map(|outcome| outcome.at);
         let event = self.interactions.as_ref().and_then(|history| history.events.start());
         let import = self.interactions.as_ref().and_then(|history| history.receipts.start());
-        [impression, outcome, event, import].into_iter().flatten().min()
+        let key = self.interactions.as_ref().and_then(|history| history.call_keys.0.start());
+        [impression, outcome, event, import, key].into_iter().flatten().min()
     }
 
     /// Drops outcomes and events that are at least `age_ms` old, and replaces impressions of that age with totals.
@@ -162,6 +163,7 @@ impl Profile {
                 interactions.impression_values.retain(|(seen, _)| !is_old(seen.at()));
             }
             interactions.events.trim(now, age_ms);
+            interactions.trim_call_keys(now, age_ms);
             interactions.trim_receipts(now, age_ms);
         }
         if self.exposures.first_at().is_none_or(|first| now.since_ms(first) < age_ms) {

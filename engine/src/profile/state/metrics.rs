@@ -17,6 +17,7 @@ use bincode::{Decode, Encode};
 use crate::keys::{CategoryKey, ChannelKey, MetricKey, Micros, OfferKey};
 use crate::model::metric::Aggregation;
 use crate::primitives::counting::Window;
+use crate::profile::ledger::record_keys::MetricVersion;
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -64,6 +65,10 @@ pub struct Feed {
 }
 
 impl Feed {
+    pub(crate) fn version(&self) -> MetricVersion {
+        (self.metric, self.generation)
+    }
+
     /// Returns the metric, the version of its definition, and the group.
     pub(crate) fn series(&self) -> (MetricKey, u32, &Group) {
         (self.metric, self.generation, &self.group)

@@ -45,6 +45,7 @@ use crate::profile::ledger::expired_orders::ExpiredOrders;
 use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::offer_facts::OfferFacts;
 use crate::profile::ledger::receipts::Receipts;
+use crate::profile::ledger::record_keys::{CallKeys, ExpiredKeys};
 use crate::profile::packed::derived::Derived;
 use crate::profile::packed::fact_list::{Fact, FactList, Marks, Summary};
 use crate::profile::packed::impressions::Impressions;
@@ -279,6 +280,10 @@ pub struct InteractionHistory {
     pub expired_orders: ExpiredOrders,
     /// The events without an order that a metric counts.
     pub events: EventLog,
+    /// The keys of the live calls, by which their lines are recognized.
+    pub call_keys: CallKeys,
+    /// The periods of the records whose keys have aged.
+    pub expired_keys: Option<Box<ExpiredKeys>>,
     /// The customer's earlier ids that seed the assignment to experiment arms and creative variants.
     pub bucketing_ids: Vec<BucketingId>,
     /// The counts of the behavioral metrics.
@@ -307,6 +312,7 @@ sparse_encoding!(InteractionHistory {
     outcomes,
     answered,
     receipts,
+    call_keys,
     older,
     older_until,
     impression_values,
@@ -326,6 +332,7 @@ sparse_encoding!(InteractionHistory {
     code_holds,
     write_times,
     expired_orders,
+    expired_keys,
     due,
 });
 

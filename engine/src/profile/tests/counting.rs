@@ -64,8 +64,16 @@ fn event(now: Timestamp, key: u128, feeds: Vec<Feed>) -> ShardCommand {
     let ProfileId { tenant, customer } = ann();
     let idempotency = Idempotency { key, body: 1, until: now.plus_ms(HOUR_MS) };
     let metrics = MetricUpdates { feeds, deleted: Vec::new() };
-    let op =
-        ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, body: None, metrics, at: None }));
+    let op = ShardOp::Event(Box::new(Event {
+        tenant,
+        customer,
+        idempotency,
+        record_key: None,
+        order: None,
+        body: None,
+        metrics,
+        at: None,
+    }));
     ShardCommand { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() }
 }
 

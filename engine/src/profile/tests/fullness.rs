@@ -151,6 +151,7 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         withheld: false,
         is_bare_opt_out: false,
         has_event_token: false,
+        record_key: None,
         holdouts: None,
         order: None,
         metrics: Default::default(),
@@ -226,7 +227,16 @@ fn events_leave_room_for_what_is_more_than_counted() {
         let ProfileId { tenant, customer } = ann();
         let idempotency = idempotency(key);
         let metrics = Default::default();
-        ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, body: None, metrics, at: None }))
+        ShardOp::Event(Box::new(Event {
+            tenant,
+            customer,
+            idempotency,
+            record_key: None,
+            order: None,
+            body: None,
+            metrics,
+            at: None,
+        }))
     };
     for key in 0..INTERACTIONS_PER_PROFILE {
         assert!(matches!(run(&mut state, NOW, event(key)), Outcome::Responded(_)));

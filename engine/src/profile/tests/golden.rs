@@ -17,6 +17,7 @@ use crate::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
 use crate::profile::command::table::{ProfileTable, TableBuilder};
 use crate::profile::command::*;
 use crate::profile::ledger::event_log::EventBody;
+use crate::profile::ledger::record_keys::RecordKey;
 use crate::profile::records::{DecisionFacts, LoggedSelection};
 use crate::profile::state::merges::{MergeId, Merges};
 use crate::profile::state::metrics::{Feed, Group, MetricUpdates, Metrics, Trigger};
@@ -219,6 +220,7 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         withheld: false,
         is_bare_opt_out: false,
         has_event_token: false,
+        record_key: Some(RecordKey::of_event("m1", "Viewed")),
         holdouts: None,
         order: None,
         metrics: Default::default(),
@@ -418,6 +420,7 @@ pub(super) fn event() -> ShardOp {
         tenant,
         customer,
         idempotency: idempotency(3),
+        record_key: None,
         order: None,
         body: Some(EventBody { name: "Viewed".to_owned(), offer: Some(OfferKey(1)), ..EventBody::default() }),
         metrics: metrics(),

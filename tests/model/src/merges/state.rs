@@ -105,6 +105,7 @@ pub(crate) fn impression_of(ProfileId { tenant, customer }: ProfileId, key: u64)
         withheld: false,
         is_bare_opt_out: false,
         has_event_token: false,
+        record_key: None,
         holdouts: None,
         order: None,
         metrics: Default::default(),

@@ -35,6 +35,7 @@ use crate::handlers::warnings;
 use crate::limits::{MERGES_AT_ONCE, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
 use crate::wire::field::{Customer, Name};
+use crate::wire::history::record_keys::{exported_identity, own_identity, summarized_period};
 use crate::wire::history::summary::resolve;
 use crate::wire::history::{CapPeriodLine, PastLine, expired_orders, parse_position};
 use crate::wire::lines::{self, BadLines, Line};
@@ -395,6 +396,8 @@ impl<'a> Planner<'a> {
 
         let implied_until = line.implied_until.as_ref().and_then(|time| parse_time(&time.0));
         let summarized = line.expired_orders.as_deref().and_then(expired_orders::read);
+        let summarized_period = summarized_period(&line, faults);
+        let hashed = exported_identity(&line, faults);
         let is_exported_summary = line.summary.is_some() && line.exported_by.is_some();
         if is_exported_summary && !line.deleted {
             check_exported_summary(&line, faults);
@@ -464,7 +467,9 @@ impl<'a> Planner<'a> {
             line.follows_order,
         );
         let details = (amount, &line.properties, line.withheld, &line.summary, of_export);
-        let content = xxh3_64(&codec::encode(&(at, day, category, creative, channel, placement, details)));
+        // Records that differ only in their hashes are not equal.
+        let hash = hashed.filter(|_| id.is_none());
+        let content = xxh3_64(&codec::encode(&(at, day, category, creative, channel, placement, details, hash)));
         let mut digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some((content, line.occurrence)))));
         if let Some(order) = &order {
             // An export numbers the reports of an order. In other files, an id may be that of an item.
@@ -473,7 +478,7 @@ impl<'a> Planner<'a> {
         }
 
         // Each id of a person has its own totals. Without an id, a total is known by what it counts and by its time.
-        let mut has_identity = id.is_some();
+        let mut has_identity = id.is_some() || hash.is_some_and(|hash| !hash.is_of_call);
         if let Some(summary) = summary.as_ref().filter(|_| total.is_some()) {
             has_identity |= !summary.is_single(catalog);
             let instance = id.ok_or((at, line.occurrence, (!has_identity).then_some(content)));
@@ -494,8 +499,10 @@ impl<'a> Planner<'a> {
         let withheld = line.withheld;
         let has_more = value.is_some() || line.currency.is_some() || !properties.is_empty() || category.is_some();
         let is_exempt = !(line.exempt_caps.is_empty() && line.exempt_metrics.is_empty() && line.cap_periods.is_empty());
+        let has_id = id.is_some() || hash.is_some();
         let is_plain =
-            id.is_none() && day.is_none() && line.occurrence == 1 && !has_more && !is_exempt && implied_until.is_none();
+            !has_id && day.is_none() && line.occurrence == 1 && !has_more && !is_exempt && implied_until.is_none();
+        let identity = hashed.or_else(|| own_identity(catalog, &line, offer));
         let customer = CustomerId(line.customer_id.0.clone());
         let request = PastRequest {
             digest,
@@ -529,7 +536,10 @@ impl<'a> Planner<'a> {
         if let Some(summary) = summary {
             record.summarize(catalog, summary, &self.now);
             record.summarized = summarized.unwrap_or_default();
+            record.summarized_period = summarized_period;
         }
+        record.identity = identity;
+        record.is_distinct = line.distinct;
         record.exempt(&exemptions, self.now.now);
 
         let alias =

@@ -5,6 +5,7 @@
 
 mod aged_records;
 mod expired_orders;
+mod record_ids;
 mod repeats;
 
 use std::collections::BTreeSet;

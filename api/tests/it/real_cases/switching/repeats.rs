@@ -219,7 +219,7 @@ async fn an_order_that_comes_again_after_the_removal_of_its_line_counts_in_repor
 }
 
 /// Creates a site that may report orders, and returns Ann's token for it.
-async fn open_site(shop: &Shop) -> Value {
+pub(super) async fn open_site(shop: &Shop) -> Value {
     shop.activity().await;
     let site = json!({"name": "Web", "kind": "proffer", "siteKey": "web", "slots": [{"activityId": "Start"}],
         "allowedOrigins": ["https://shop.example"], "trackedEvents": [{"event": "Order Completed"}]});
@@ -228,7 +228,14 @@ async fn open_site(shop: &Shop) -> Value {
 }
 
 async fn track_from_page(shop: &Shop, token: Value, properties: Value) {
-    let message = json!({"type": "track", "event": "Order Completed", "userId": token, "properties": properties});
+    send_from_page(
+        shop,
+        json!({"type": "track", "event": "Order Completed", "userId": token, "properties": properties}),
+    )
+    .await;
+}
+
+pub(super) async fn send_from_page(shop: &Shop, message: Value) {
     let body = json!({"writeKey": "web", "batch": [message]});
     let request = Request::post("/v1/batch").header("Origin", "https://shop.example");
     let reply = shop.node.send(request.body(body.to_string().into()).unwrap()).await;

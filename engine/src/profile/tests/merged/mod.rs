@@ -152,6 +152,7 @@ fn responding(
         withheld: false,
         is_bare_opt_out: false,
         has_event_token: false,
+        record_key: None,
         holdouts: None,
         order: None,
         metrics: Default::default(),
@@ -172,7 +173,16 @@ fn viewing(customer: &str, key: u128, number: i64, now: Timestamp) -> ShardOp {
     let feeds = (0..).zip(windows(now)).map(feed).collect();
     let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
     let metrics = MetricUpdates { feeds, deleted: Vec::new() };
-    ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, body: None, metrics, at: None }))
+    ShardOp::Event(Box::new(Event {
+        tenant,
+        customer,
+        idempotency,
+        record_key: None,
+        order: None,
+        body: None,
+        metrics,
+        at: None,
+    }))
 }
 
 fn grant(state: &mut ShardState, now: Timestamp, granted: u64) {

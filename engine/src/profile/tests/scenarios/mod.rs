@@ -128,6 +128,7 @@ impl Fixture {
             withheld: false,
             is_bare_opt_out: false,
             has_event_token: false,
+            record_key: None,
             holdouts: None,
             order: None,
             metrics: Default::default(),

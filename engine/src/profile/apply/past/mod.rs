@@ -1,5 +1,7 @@
 //! Adds imported records to a profile, each at its own time, and corrects or removes them (docs/adr/0071).
 
+mod copies;
+
 use std::collections::BTreeMap;
 
 use crate::catalog::outcomes::IMPRESSION;
@@ -7,6 +9,7 @@ use crate::collections::SortDyn;
 use crate::keys::{OfferKey, OutcomeKey};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::fact_quota::Write;
+use crate::profile::apply::past::copies::CallsByKey;
 use crate::profile::apply::removed_lines::Succession;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords, Total};
@@ -14,6 +17,7 @@ use crate::profile::ledger::event_log::EventFact;
 use crate::profile::ledger::facts::{Fact, OrderFacts, Source};
 use crate::profile::ledger::readings::{Export, Progress};
 use crate::profile::ledger::receipts::{Effects, Guess, Receipt, Receipts, Stored};
+use crate::profile::state::metrics::Feed;
 use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::time::Timestamp;
@@ -29,6 +33,8 @@ pub(super) struct Stale {
     pub(super) orders: BTreeMap<u64, Succession>,
     /// The greatest effect of a line on its export.
     progress: Progress,
+    /// True if a receipt was added or removed. That of an outranked line may count nothing.
+    has_changed_receipt: bool,
 }
 
 impl<L: StateReader> Draft<'_, L> {
@@ -42,19 +48,28 @@ impl<L: StateReader> Draft<'_, L> {
         let mut stale = Stale::default();
         let mut records = 0;
         let mut summaries = Vec::new();
+        let mut periods = Vec::new();
+        let has_keys = past.records.iter().any(|record| record.identity.is_some());
+        let calls = if has_keys { CallsByKey::of(&profile) } else { CallsByKey::default() };
         for record in &past.records {
             let twin = profile
                 .receipts_mut()
                 .twin_of(record.digest, record.scope)
                 .map(|digest| PastRecord { digest, ..record.clone() });
             let record = twin.as_ref().unwrap_or(record);
-            if self.import_record(&id, &mut profile, record, past.history_ms, &mut stale)? {
+            if self.import_record(&id, &mut profile, record, (past.history_ms, &calls), &mut stale)? {
                 records += 1;
                 summaries.extend(record.export.filter(|_| !record.is_deleted && !record.summarized.is_empty()));
+                let period = record.summarized_period.filter(|_| !record.is_deleted);
+                periods.extend(period.map(|period| (period, record.is_distinct)));
             }
         }
 
         profile.interactions.get_or_insert_default().check_summaries(past, &summaries)?;
+        periods.dedup();
+        for (period, is_distinct) in periods {
+            profile.interactions.get_or_insert_default().add_summarized_period(period, is_distinct)?;
+        }
         if stale.progress == Progress::Replacement {
             self.remove_replaced(&mut profile, &mut stale);
         }
@@ -70,7 +85,7 @@ impl<L: StateReader> Draft<'_, L> {
         let history = profile.interactions.get_or_insert_default();
         history.restore_answers(&stale.outcomes, &past.positive_outcomes);
 
-        if records > 0 || keeps_readings && stale.progress != Progress::None {
+        if records > 0 || stale.has_changed_receipt || keeps_readings && stale.progress != Progress::None {
             profile.trim_history(self.now(), past.history_ms);
             self.make_room_for_exports(&mut profile, past);
             self.store_profile(id, profile);
@@ -98,14 +113,17 @@ impl<L: StateReader> Draft<'_, L> {
         id: &ProfileId,
         profile: &mut Profile,
         record: &PastRecord,
-        history_ms: i64,
+        (history_ms, calls): (i64, &CallsByKey),
         stale: &mut Stale,
     ) -> Result<bool, Refusal> {
         if profile.receipts_mut().is_forgotten_repeat(record, self.now())? {
             return Ok(false);
         }
         if record.is_deleted {
-            let is_removed = self.remove_record(profile, record, stale)?;
+            let mut is_removed = self.remove_line(profile, (record.digest, record.at), stale)?;
+            for digest in profile.interactions.get_or_insert_default().exported_lines_of(record, self.now()) {
+                is_removed |= self.remove_line(profile, (digest, record.at), stale)?;
+            }
             if is_removed {
                 profile.receipts_mut().note_removal();
             }
@@ -127,11 +145,17 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
 
-        let mut has_removed = false;
-        if profile.receipts_mut().get(record.digest, record.at).is_some_and(|known| known.content != record.content) {
-            has_removed = self.remove_record(profile, record, stale)?;
+        let known = profile.receipts_mut().get(record.digest, record.at);
+        let is_correction = known.as_ref().is_some_and(|known| known.content != record.content);
+        let mut has_removed = is_correction && self.remove_line(profile, (record.digest, record.at), stale)?;
+
+        // A repeat of a file corrects nothing.
+        if is_correction || known.is_none() {
+            for digest in profile.interactions.get_or_insert_default().reports_corrected_by(record) {
+                has_removed |= self.remove_line(profile, (digest, record.at), stale)?;
+            }
         }
-        Ok(self.count_record(id, profile, record)? || has_removed)
+        Ok(self.count_copy(id, profile, (record, is_correction), calls, stale)? || has_removed)
     }
 
     /// Counts a record wherever it is not counted yet, and updates its receipt. Returns true if the profile has changed.
@@ -221,21 +245,22 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(true)
     }
 
-    /// Removes a record. Returns false if the profile does not have it.
-    fn remove_record(
+    /// Removes the line with this `digest` and time. Returns false if the profile does not have it, or if it has counted nothing.
+    fn remove_line(
         &mut self,
         profile: &mut Profile,
-        record: &PastRecord,
+        (digest, at): (u64, Timestamp),
         stale: &mut Stale,
     ) -> Result<bool, Refusal> {
-        let mut is_known = false;
-        while let Some(receipt) = profile.receipts_mut().take(record.digest, record.at) {
-            if !self.undo(profile, record.digest, &receipt, stale) {
+        let mut has_counted = false;
+        while let Some(receipt) = profile.receipts_mut().take(digest, at) {
+            if !self.undo(profile, digest, &receipt, stale) {
                 return Err(Refusal::ImportExpired);
             }
-            is_known = true;
+            stale.has_changed_receipt = true;
+            has_counted |= receipt.effects.as_ref().is_some_and(Effects::counts);
         }
-        Ok(is_known)
+        Ok(has_counted)
     }
 
     /// Removes the records of earlier exports that a later one lacks, or has summarized.
@@ -279,7 +304,14 @@ impl<L: StateReader> Draft<'_, L> {
         let mut stale = Stale::default();
         for (digest, receipt) in incoming.sorted() {
             // Equal lines of two customers are different records, unless they have an identity.
-            let is_known = profile.receipts_mut().get(digest, receipt.at()).is_some();
+            let mut known = profile.receipts_mut().get(digest, receipt.at());
+            // An outranked line must not take the place of one that counts. The merge ranks all copies again.
+            if let Some(outranked) = known.take_if(|known| known.is_outranked() && receipt.content.is_some()) {
+                profile.receipts_mut().take_indexed(digest);
+                self.undo(profile, digest, &outranked, &mut stale);
+            }
+
+            let is_known = known.is_some();
             let is_repeat = is_known && receipt.content.is_some();
             let scope = receipt.effects.as_ref().and_then(|effects| effects.scope);
             let is_order = receipt.effects.as_ref().is_some_and(|effects| matches!(effects.stored, Stored::Order(_)));
@@ -296,19 +328,39 @@ impl<L: StateReader> Draft<'_, L> {
         self.has_stale_extremes |= incoming.start().is_some();
     }
 
-    /// Takes back what these impressions have counted. Their receipts stay, so that a repeated import adds nothing.
+    /// Takes back what these impressions have counted.
     pub(super) fn withdraw_guesses(&mut self, profile: &mut Profile, guesses: impl IntoIterator<Item = Guess>) {
         for Guess { digest, at, .. } in guesses {
-            let Some(mut receipt) = profile.receipts_mut().take(digest, at) else { continue };
-            self.undo(profile, digest, &receipt, &mut Stale::default());
-
-            if let Some(effects) = &mut receipt.effects {
-                effects.stored = Stored::Nowhere;
-                effects.caps.clear();
-                receipt.settled.extend(effects.feeds.drain(..).map(|feed| (feed.metric, feed.generation)));
-            }
+            let Some(receipt) = profile.receipts_mut().take(digest, at) else { continue };
+            let receipt = self.withdraw_line(profile, digest, receipt, |_| false);
             profile.receipts_mut().insert(digest, &receipt);
         }
+    }
+
+    /// Takes back what a line has counted, apart from the metrics for which `stays` returns true. Returns its new
+    /// receipt, which must be stored so that a repeated import adds nothing.
+    fn withdraw_line(
+        &mut self,
+        profile: &mut Profile,
+        digest: u64,
+        mut receipt: Receipt,
+        stays: impl Fn(&Feed) -> bool,
+    ) -> Receipt {
+        let feeds = profile.interactions.get_or_insert_default().feeds_of_line(digest, &receipt);
+        let is_undone = self.undo(profile, digest, &receipt, &mut Stale::default());
+
+        let history = profile.interactions.get_or_insert_default();
+        if let Some(effects) = receipt.effects.as_mut().filter(|_| is_undone) {
+            let is_kept = |feed: &Feed| stays(feed) && feed.window.contains(effects.at, self.now());
+            let (kept, withdrawn): (Vec<Feed>, Vec<Feed>) = feeds.into_iter().partition(is_kept);
+            kept.iter().for_each(|feed| history.metrics.feed_unsettled(feed, effects.at));
+            receipt.settled.extend(withdrawn.iter().map(Feed::version));
+
+            effects.stored = Stored::Nowhere;
+            effects.caps.clear();
+            effects.feeds = kept;
+        }
+        receipt
     }
 
     /// Takes back what a record has added. Returns false, and changes nothing, if that is no longer known.
@@ -329,7 +381,7 @@ impl<L: StateReader> Draft<'_, L> {
                 }
                 return true;
             }
-            Stored::Event(fingerprint) => history.events.remove(at, fingerprint),
+            Stored::Event(fingerprint) => history.events.remove(at, |event| event.fingerprint() == fingerprint),
             Stored::Outcome(outcome) => {
                 history.retract_outcome(&OutcomeRecord { at, ..outcome });
                 stale.outcomes.push((outcome.offer, at));
@@ -372,8 +424,16 @@ impl PastRecord {
 
         let at = self.counts_at(now);
         let scope = (self.content.is_none() && self.export.is_none()).then_some(self.scope);
-        let mut effects =
-            Effects { imported_at: now, at, export: self.export, scope, stored, caps: Vec::new(), feeds: Vec::new() };
+        let mut effects = Effects {
+            imported_at: now,
+            at,
+            export: self.export,
+            scope,
+            key: self.key(at),
+            stored,
+            caps: Vec::new(),
+            feeds: Vec::new(),
+        };
         effects.note_caps(self, now);
         Receipt { content: self.content, settled: Vec::new(), effects: Some(effects) }
     }
@@ -481,7 +541,7 @@ impl InteractionHistory {
 
         let Some(effects) = &mut receipt.effects else {
             feeds.iter().for_each(|feed| self.metrics.settle(feed));
-            receipt.settled.extend(feeds.iter().map(|feed| (feed.metric, feed.generation)));
+            receipt.settled.extend(feeds.iter().map(|feed| feed.version()));
             return true;
         };
         effects.feeds.extend(feeds.into_iter().cloned());
@@ -490,7 +550,7 @@ impl InteractionHistory {
             && let Some(event) = EventFact::new(Source::Import, at, body, &record.feeds, now)
         {
             if let Stored::Event(earlier) = effects.stored {
-                self.events.remove(at, earlier);
+                self.events.remove(at, |known| known.fingerprint() == earlier);
             }
             self.events.push(&event);
             effects.stored = Stored::Event(event.fingerprint());
@@ -519,6 +579,7 @@ impl InteractionHistory {
         }
 
         let mut latest = None;
+        self.keep_keys_of(export);
         self.receipts.retain(|_, receipt| {
             let Some(Effects { at, feeds, .. }) = receipt.effects.take_if(is_meant) else { return true };
             feeds.iter().for_each(|feed| self.metrics.settle(feed));
@@ -538,13 +599,16 @@ impl InteractionHistory {
 
         let mut expired = Vec::new();
         self.receipts.retain(|_, receipt| {
-            if let Some(Effects { at, feeds, export, .. }) =
-                receipt.effects.take_if(|effects| is_old(effects.imported_at))
-            {
+            if let Some(effects) = receipt.effects.take_if(|effects| is_old(effects.imported_at)) {
+                if effects.counts() && effects.key.is_some_and(|line| !line.role.has_order()) {
+                    self.expired_keys.get_or_insert_default().add_line(effects.at, effects.export.is_some());
+                }
+
+                let Effects { at, feeds, export, .. } = effects;
                 expired.extend(export);
                 for feed in feeds.iter().filter(|feed| feed.window.contains(at, now)) {
                     self.metrics.settle(feed);
-                    receipt.settled.push((feed.metric, feed.generation));
+                    receipt.settled.push(feed.version());
                 }
             }
             true

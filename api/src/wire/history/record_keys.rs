@@ -1,0 +1,80 @@
+//! The `idHash`, `keyHash` and `expiredIds` of a line: reads them in an import, and writes them in an export.
+
+use proffer_engine::calendar::iso;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::keys::OfferKey;
+use proffer_engine::profile::ledger::record_keys::{Identity, RecordKey};
+use proffer_engine::time::Span;
+
+use crate::wire::history::PastLine;
+use crate::wire::opt_outs::parse_time;
+
+/// The hash by which an import recognizes a record that has also arrived in another way.
+#[derive(Clone, Default, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ListedIdentity {
+    /// A hash of the `id` that the record was imported with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id_hash: Option<String>,
+    /// A hash of the idempotency key or the `messageId` of the record's live call.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_hash: Option<String>,
+}
+
+/// A period of time.
+#[derive(Clone, schemars::JsonSchema, serde::Serialize)]
+pub(crate) struct ListedPeriod {
+    from: String,
+    until: String,
+}
+
+impl From<Option<Identity>> for ListedIdentity {
+    fn from(identity: Option<Identity>) -> Self {
+        let hash = |is_of_call| identity.filter(|own| own.is_of_call == is_of_call).map(|own| own.key.to_string());
+        ListedIdentity { id_hash: hash(false), key_hash: hash(true) }
+    }
+}
+
+impl From<Span> for ListedPeriod {
+    fn from(period: Span) -> Self {
+        ListedPeriod { from: iso(period.from), until: iso(period.until) }
+    }
+}
+
+/// Returns the hash that an export has given the line.
+pub(crate) fn exported_identity(line: &PastLine, faults: &mut Faults) -> Option<Identity> {
+    let (field, hash, is_of_call) = match (&line.key_hash, &line.id_hash) {
+        (Some(hash), _) => ("keyHash", hash, true),
+        (None, hash) => ("idHash", hash.as_ref()?, false),
+    };
+
+    let key = RecordKey::parse(&hash.0);
+    if key.is_none() {
+        faults.add_at(field, "must be the text that the export has written");
+    }
+    Some(Identity { key: key?, is_of_call })
+}
+
+/// Returns the identity that follows from the line's `id`. An export has made up the ids of its lines, so they have none.
+pub(crate) fn own_identity(catalog: &TenantCatalog, line: &PastLine, offer: Option<OfferKey>) -> Option<Identity> {
+    let id = &line.id.as_ref().filter(|_| line.exported_by.is_none())?.0;
+    let key = match &line.outcome {
+        Some(outcome) => RecordKey::of_outcome(id, catalog, catalog.outcomes().get(&outcome.0)?.key, offer?),
+        None => RecordKey::of_event(id, &line.event_type.as_ref()?.0),
+    };
+    Some(Identity { key, is_of_call: false })
+}
+
+/// Returns the period in the `expiredIds` of a summary.
+pub(crate) fn summarized_period(line: &PastLine, faults: &mut Faults) -> Option<Span> {
+    let given = line.expired_ids.as_ref()?;
+    let times = parse_time(&given.from.0).zip(parse_time(&given.until.0));
+    let period = times.map(|(from, until)| Span { from, until });
+
+    let period = period.filter(|period| period.from < period.until && line.summary.is_some());
+    if period.is_none() {
+        faults.add_at("expiredIds", "must be the period that the export has written, on a summary");
+    }
+    period
+}

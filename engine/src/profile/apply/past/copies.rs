@@ -1,0 +1,472 @@
+//! Counts a record once if it arrives as a live call, as a line and in exports (docs/adr/0084).
+//!
+//! The copy with the highest rank counts. Any other line keeps its receipt, and counts only in the metrics that lack the record.
+
+use crate::catalog::outcomes::IMPRESSION;
+use crate::collections::SortDyn;
+use crate::model::settings::currency::Amount;
+use crate::profile::apply::Refusal;
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::merging::Unmergeable;
+use crate::profile::apply::past::Stale;
+use crate::profile::command::past::{PastEntry, PastRecord};
+use crate::profile::ledger::facts::{Claim, Fact, Message};
+use crate::profile::ledger::readings::Export;
+use crate::profile::ledger::receipts::{Effects, Receipt, Stored};
+use crate::profile::ledger::record_keys::{
+    Caller, KeyedCall, KeyedLine, Mark, MetricVersion, OrderRole, RecordKey, SAME_CALL_MS, around,
+};
+use crate::profile::state::metrics::Feed;
+use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile};
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::time::{Span, Timestamp};
+
+/// The way in which a copy of a record has arrived.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Route {
+    File,
+    Export(Export),
+    Call(Caller),
+}
+
+/// One of the calls and lines with the same key.
+#[derive(Clone, Debug)]
+struct RecordCopy {
+    route: Route,
+    at: Timestamp,
+    /// The digest of a line; `None` for a call.
+    digest: Option<u64>,
+    is_of_call: bool,
+    role: OrderRole,
+    /// The value of a line.
+    amount: Option<Amount>,
+    is_outranked: bool,
+    /// The metrics that count this copy.
+    metrics: Vec<MetricVersion>,
+}
+
+/// The live calls of a profile, sorted by their keys.
+#[derive(Default)]
+pub(super) struct CallsByKey(Vec<KeyedCall>);
+
+impl RecordCopy {
+    fn of_call(call: &KeyedCall) -> Self {
+        RecordCopy {
+            route: Route::Call(call.caller),
+            at: call.at,
+            digest: None,
+            is_of_call: true,
+            role: call.role,
+            amount: None,
+            is_outranked: false,
+            metrics: call.metrics.clone(),
+        }
+    }
+
+    fn of_line((digest, export): (u64, Option<Export>), at: Timestamp, line: KeyedLine, feeds: &[Feed]) -> Self {
+        RecordCopy {
+            route: export.map_or(Route::File, Route::Export),
+            at,
+            digest: Some(digest),
+            is_of_call: line.identity.is_of_call,
+            role: line.role,
+            amount: line.amount,
+            is_outranked: line.is_outranked,
+            metrics: feeds.iter().map(Feed::version).collect(),
+        }
+    }
+
+    /// Returns true if two copies with the same key stand for one record, and nothing but that key shows it.
+    fn is_same_record(&self, other: &RecordCopy) -> bool {
+        let are_calls = self.is_of_call && other.is_of_call;
+        let are_apart = match (self.route, other.route) {
+            // An exporter has already told its calls apart, and so the records of each of its profiles.
+            (Route::Export(one), Route::Export(two)) => {
+                one.source == two.source || one.exporter == two.exporter && are_calls
+            }
+            (Route::Call(_), Route::Call(_)) => true,
+            (Route::Call(Caller::Page(reported)), _) => other.says_more_than_page(reported),
+            (_, Route::Call(Caller::Page(reported))) => self.says_more_than_page(reported),
+            _ => self.rank() == other.rank(),
+        };
+
+        let is_reused = are_calls && self.at.since_ms(other.at).abs() > SAME_CALL_MS;
+        !are_apart && !is_reused && self.role.needs_key_to_match(other.role)
+    }
+
+    /// Returns true if the line has an order, or a larger value than a page has `reported`. A page can guess an id, and
+    /// must not lower or block what a server has imported.
+    fn says_more_than_page(&self, reported: Option<Amount>) -> bool {
+        let own = self.amount.unwrap_or_default();
+        let reported = reported.unwrap_or_default();
+
+        // The exchange rate may have changed since the call.
+        let is_equal = (own.original, own.currency) == (reported.original, reported.currency);
+        self.role.has_order() || !is_equal && own.value > reported.value
+    }
+
+    /// Returns a value by which the copy that must count is the greatest. A later export outranks an earlier one.
+    fn rank(&self) -> impl Ord + use<> {
+        let export = match self.route {
+            Route::Export(export) => Some((export.exporter, export.at, export.source)),
+            Route::File | Route::Call(_) => None,
+        };
+        (matches!(self.route, Route::Call(_)), export, self.is_of_call)
+    }
+
+    /// Returns true if an exporter has imported the same record as `line`, whose file can therefore correct or remove this copy.
+    fn is_exported_line_of(&self, line: &RecordCopy) -> bool {
+        let is_exported_line = matches!(self.route, Route::Export(_)) && !self.is_of_call && !self.role.has_order();
+        is_exported_line && line.route == Route::File && self.is_same_record(line)
+    }
+
+    /// Checks that the order of this line, whose refunds must go on to lower it, is not lost if `winner` counts in its place.
+    fn check_order_stays(&self, winner: &RecordCopy) -> Result<(), Refusal> {
+        if self.role.has_order() && !winner.role.has_order() { Err(Refusal::OrderOfOneCopy) } else { Ok(()) }
+    }
+
+    fn outranks(&self, other: &RecordCopy) -> bool {
+        !self.is_outranked && self.rank() > other.rank() && self.is_same_record(other)
+    }
+}
+
+impl CallsByKey {
+    /// O(calls · log).
+    pub(super) fn of(profile: &Profile) -> Self {
+        let mut calls = Vec::from_iter(profile.interactions.iter().flat_map(|history| history.call_keys.0.iter()));
+        calls.sort_dyn_by_key(|call| call.key);
+        CallsByKey(calls)
+    }
+
+    fn with_key(&self, key: RecordKey) -> impl Iterator<Item = RecordCopy> {
+        let rest = self.0.iter().skip(self.0.partition_point(|call| call.key < key));
+        rest.take_while(move |call| call.key == key).map(RecordCopy::of_call)
+    }
+}
+
+impl<L: StateReader> Draft<'_, L> {
+    /// Counts a line unless another copy of its record outranks it. Returns true if a count has changed.
+    ///
+    /// # Errors
+    /// The line may repeat a record whose key has aged, or the copy that must give way names an order.
+    pub(super) fn count_copy(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        (record, is_correction): (&PastRecord, bool),
+        calls: &CallsByKey,
+        stale: &mut Stale,
+    ) -> Result<bool, Refusal> {
+        let at = record.counts_at(self.now());
+        let Some(line) = record.key(at) else { return self.count_record(id, profile, record) };
+        let key = line.identity.key;
+        let own = RecordCopy::of_line((record.digest, record.export), at, line, &record.feeds);
+
+        let history = profile.interactions.get_or_insert_default();
+        let known = history.receipts.get(record.digest, record.at);
+        let mut others = history.copies_of(key, calls);
+        others.retain(|other| other.digest != own.digest && other.is_same_record(&own));
+
+        // An old receipt no longer says whether its line was outranked.
+        let is_old = known.as_ref().is_some_and(|known| known.effects.is_none());
+        let is_counted = !is_old && known.as_ref().is_some_and(|known| !known.is_outranked());
+        let is_corrected = |other: &RecordCopy| {
+            other.is_exported_line_of(&own)
+                && !is_old
+                && (is_correction || (other.at, other.amount) != (at, own.amount))
+        };
+        if !is_counted && others.iter().any(|other| other.outranks(&own) && !is_corrected(other)) {
+            others.iter().filter(|other| other.outranks(&own)).try_for_each(|winner| own.check_order_stays(winner))?;
+            stale.has_changed_receipt |= known.is_none();
+            return Ok(history.count_outranked(record, known, &others, self.now()));
+        }
+
+        let may_have_aged = history.may_have_aged(at, line, record.export.is_some()) && !record.is_distinct;
+        match &known {
+            Some(_) if is_old => return self.count_record(id, profile, record),
+            Some(known) if known.is_outranked() && may_have_aged => return Ok(false),
+            // The copy that has outranked the line is gone.
+            Some(known) if known.is_outranked() => _ = self.remove_line(profile, (record.digest, record.at), stale)?,
+            None | Some(_) => {}
+        }
+
+        self.withdraw_copies(profile, key, &own)?;
+        let is_new = self.count_record(id, profile, record)?;
+        if is_new && known.is_none() && may_have_aged { Err(Refusal::KeyExpired) } else { Ok(is_new) }
+    }
+
+    /// Withdraws the lines of a `call` that is about to count. Returns true if it has any. O(log receipts) if it has none.
+    ///
+    /// # Errors
+    /// One of the lines names an order, and the call does not.
+    pub(in crate::profile::apply) fn withdraw_lines_of(
+        &mut self,
+        profile: &mut Profile,
+        call: Option<&KeyedCall>,
+    ) -> Result<bool, Refusal> {
+        match call.filter(|_| !profile.receipts_mut().is_empty()) {
+            Some(call) => self.withdraw_copies(profile, call.key, &RecordCopy::of_call(call)),
+            None => Ok(false),
+        }
+    }
+
+    /// Withdraws the lines that stand for the same record as `winner`. Returns true if there are any.
+    fn withdraw_copies(&mut self, profile: &mut Profile, key: RecordKey, winner: &RecordCopy) -> Result<bool, Refusal> {
+        let mut lines = profile.interactions.get_or_insert_default().copies_of(key, &CallsByKey::default());
+        lines.retain(|line| line.digest != winner.digest && line.is_same_record(winner));
+
+        let mut counted = winner.metrics.clone();
+        for line in &lines {
+            line.check_order_stays(winner)?;
+            self.withdraw_copy(profile, line, &counted);
+            counted.extend(&line.metrics);
+        }
+        Ok(!lines.is_empty())
+    }
+
+    /// Withdraws the lines of a merged profile that another copy outranks. O(1) if no line has a key.
+    ///
+    /// # Errors
+    /// One of those lines names an order.
+    pub(in crate::profile::apply) fn rank_copies(&mut self, profile: &mut Profile) -> Result<(), Unmergeable> {
+        let keys = profile.receipts_mut().keys();
+        let calls = if keys.is_empty() { CallsByKey::default() } else { CallsByKey::of(profile) };
+
+        for key in keys {
+            let mut copies = profile.interactions.get_or_insert_default().copies_of(key, &calls);
+            copies.sort_dyn_by_key(|copy| std::cmp::Reverse(copy.rank()));
+
+            for index in 1..copies.len() {
+                let (higher, [line, ..]) = copies.split_at_mut(index) else { continue };
+                if let Some(winner) = higher.iter().find(|other| other.outranks(line)) {
+                    line.check_order_stays(winner).map_err(|_| Unmergeable::OrderOfOneCopy)?;
+                    let same = higher.iter().filter(|other| other.is_same_record(line));
+                    let counted = Vec::from_iter(same.flat_map(|other| other.metrics.iter().copied()));
+                    self.withdraw_copy(profile, line, &counted);
+                    line.is_outranked = true;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Withdraws a line from everything but the metrics that have not `counted` its record. A refund leaves all metrics.
+    fn withdraw_copy(&mut self, profile: &mut Profile, line: &RecordCopy, counted: &[MetricVersion]) {
+        let Some(digest) = line.digest else { return };
+        let stays = |feed: &Feed| !line.role.has_order() && !counted.contains(&feed.version());
+
+        let receipts = Vec::from_iter(std::iter::from_fn(|| profile.receipts_mut().take_indexed(digest)));
+        for receipt in receipts {
+            let mut receipt = self.withdraw_line(profile, digest, receipt, stays);
+            receipt.effects.iter_mut().filter(|effects| effects.stored == Stored::Nowhere).for_each(Effects::outrank);
+            profile.receipts_mut().insert(digest, &receipt);
+        }
+    }
+}
+
+impl Effects {
+    fn outrank(&mut self) {
+        self.stored = Stored::Nowhere;
+        self.caps.clear();
+        self.key.iter_mut().for_each(|line| line.is_outranked = true);
+    }
+
+    /// Returns false for an outranked line that fills no metric.
+    pub(super) fn counts(&self) -> bool {
+        self.key.is_none_or(|line| !line.is_outranked) || !self.feeds.is_empty()
+    }
+
+    /// Returns the key of a line that counts somewhere, and that no export has written.
+    fn own_key(&self) -> Option<KeyedLine> {
+        self.key.filter(|_| self.export.is_none() && self.counts())
+    }
+}
+
+impl PastRecord {
+    /// Returns the key for the receipt of the record, which counts at the time `at`.
+    pub(super) fn key(&self, at: Timestamp) -> Option<KeyedLine> {
+        let identity = self.identity?;
+        let (mark, amount) = match (&self.entry, self.order.as_deref()) {
+            (_, Some(order)) => {
+                (Mark::of_fact(order.hash, self.claim, order.message.refund.as_ref()), order.message.amount)
+            }
+            (PastEntry::Impression(seen, _), _) => (Mark::of_outcome(at, IMPRESSION, seen.offer, None), None),
+            (&PastEntry::Outcome(OutcomeRecord { outcome, offer, value, .. }, _), _) => {
+                (Mark::of_outcome(at, outcome, offer, value.map(|amount| amount.value)), value)
+            }
+            (PastEntry::Event(body), _) => (Mark::of_event(at, body), body.amount),
+            (PastEntry::None | PastEntry::Total(_), None) => return None,
+        };
+
+        let role = OrderRole::of(self.order.as_deref());
+        let may_repeat_aged = self.is_aged && !self.is_distinct;
+        Some(KeyedLine { identity, mark, role, amount, may_repeat_aged, is_outranked: false })
+    }
+}
+
+impl InteractionHistory {
+    /// Returns the `calls` and the lines with this key.
+    fn copies_of(&self, key: RecordKey, calls: &CallsByKey) -> Vec<RecordCopy> {
+        let lines = self.receipts.with_key(key).filter_map(|(digest, receipt)| {
+            let feeds = self.feeds_of_line(digest, &receipt);
+            let effects = receipt.effects?;
+            Some(RecordCopy::of_line((digest, effects.export), effects.at, effects.key?, &feeds))
+        });
+        calls.with_key(key).chain(lines).collect()
+    }
+
+    /// Returns the digests of the exported lines that stand for the same imported record as the line of a file.
+    pub(super) fn exported_lines_of(&self, record: &PastRecord, now: Timestamp) -> Vec<u64> {
+        let at = record.counts_at(now);
+        let mut digests = Vec::from_iter(self.exported_reports_of(record).into_iter().map(|fact| fact.message.variant));
+
+        if let Some(line) = record.key(at) {
+            let own = RecordCopy::of_line((record.digest, record.export), at, line, &[]);
+            let copies = self.copies_of(line.identity.key, &CallsByKey::default());
+            digests.extend(copies.iter().filter(|copy| copy.is_exported_line_of(&own)).filter_map(|copy| copy.digest));
+        }
+        digests
+    }
+
+    /// Returns the digests of the exported reports whose value the line of a file corrects.
+    pub(super) fn reports_corrected_by(&self, record: &PastRecord) -> Vec<u64> {
+        let sent = |message: &Message| message.amount.map(|amount| (amount.original, amount.currency));
+        let own = record.order.as_ref().and_then(|order| sent(&order.message));
+
+        let differs = |fact: &Fact| own.is_some() && sent(&fact.message) != own;
+        self.exported_reports_of(record).into_iter().filter(differs).map(|fact| fact.message.variant).collect()
+    }
+
+    /// Returns the reports of an order that an exporter has imported from the same line of a file. No system's reports
+    /// have counted those. O(1) unless the profile has imported an export.
+    fn exported_reports_of(&self, record: &PastRecord) -> Vec<Fact> {
+        let is_of_file = record.export.is_none() && !self.receipts.readings().is_empty();
+        let order =
+            record.order.as_deref().filter(|order| is_of_file && OrderRole::of(Some(order)) == OrderRole::Report);
+        let Some((order, stored)) = order.and_then(|order| Some((order, self.orders.get(order.hash)?))) else {
+            return Vec::new();
+        };
+
+        let subject = |claim: Option<Claim>| claim.map(|claim| claim.subject());
+        let is_same =
+            |fact: &&Fact| fact.message.name == order.message.name && subject(fact.claim) == subject(record.claim);
+        let is_exported = |fact: &&Fact| {
+            let effects = self.receipts.get(fact.message.variant, fact.at).and_then(|receipt| receipt.effects);
+            effects.is_some_and(|effects| effects.export.is_some())
+        };
+
+        let lines = stored.reports().filter(|fact| fact.is_line() && !fact.is_of_code());
+        lines.filter(|fact| fact.message.reported_by.is_none()).filter(is_same).filter(is_exported).cloned().collect()
+    }
+
+    /// Returns the metrics that count a line and can take it back.
+    pub(super) fn feeds_of_line(&self, digest: u64, receipt: &Receipt) -> Vec<Feed> {
+        let Some(effects) = &receipt.effects else { return Vec::new() };
+        let Some(order) = effects.order(&self.orders) else { return effects.feeds.clone() };
+        let facts = order.facts.into_iter().filter(|fact| fact.message.variant == digest);
+        facts.flat_map(|fact| fact.feeds).collect()
+    }
+
+    /// Counts an outranked line in the metrics that count none of the `others`. Returns true if there is such a metric.
+    fn count_outranked(
+        &mut self,
+        record: &PastRecord,
+        known: Option<Receipt>,
+        others: &[RecordCopy],
+        now: Timestamp,
+    ) -> bool {
+        let mut receipt = known.clone().unwrap_or_else(|| record.receipt(now));
+        receipt.effects.iter_mut().for_each(Effects::outrank);
+
+        // A refund counts only through its order.
+        let is_refund = record.order.as_ref().is_some_and(|order| order.is_refund());
+        let is_counted = |feed: &&Feed| is_refund || others.iter().any(|other| other.metrics.contains(&feed.version()));
+        let counted = record.feeds.iter().filter(is_counted).filter(|feed| !receipt.has_fed(feed));
+        let counted = Vec::from_iter(counted.map(Feed::version));
+        receipt.settled.extend(counted);
+
+        let at = receipt.at();
+        let is_new = self.fill_metrics(&PastRecord { entry: PastEntry::None, ..record.clone() }, &mut receipt, at, now);
+        if known.as_ref() != Some(&receipt) {
+            self.receipts.take_indexed(record.digest);
+            self.receipts.insert(record.digest, &receipt);
+        }
+        is_new
+    }
+
+    /// Returns true if a `line` with the time `at` may stand for a record that still counts, although its key has aged.
+    fn may_have_aged(&self, at: Timestamp, line: KeyedLine, is_exported: bool) -> bool {
+        let Some(expired) = &self.expired_keys else { return false };
+        // Expired orders have their own hashes, and old receipts recognize the lines of the same route.
+        let other_route = if is_exported { expired.lines } else { expired.others };
+        let mut periods = expired.calls.into_iter().chain(other_route.filter(|_| !line.role.has_order()));
+        periods.any(|period| around(period).contains(at))
+    }
+
+    /// Returns true if `other` has imported a line that this profile would have refused, because it may repeat a record
+    /// whose key has aged. O(1) if no key has.
+    pub(in crate::profile::apply) fn refuses_lines_of(&self, other: &InteractionHistory) -> bool {
+        let is_refused = |effects: Effects| {
+            effects.own_key().is_some_and(|line| line.may_repeat_aged && self.may_have_aged(effects.at, line, false))
+        };
+        self.expired_keys.is_some()
+            && other.receipts.indexed().filter_map(|(_, receipt)| receipt.effects).any(is_refused)
+    }
+
+    /// Notes the `period` of the records in an exported summary. O(keys).
+    ///
+    /// # Errors
+    /// The profile has records with an id from that period, and the sender has not said that the summary `is_distinct`.
+    pub(super) fn add_summarized_period(&mut self, period: Span, is_distinct: bool) -> Result<(), Refusal> {
+        if !is_distinct && self.has_own_records_in(around(period)) {
+            return Err(Refusal::KeyInSummary);
+        }
+        self.expired_keys.get_or_insert_default().add_summary(period);
+        Ok(())
+    }
+
+    /// Returns true if `period` has a record with an id and without an order, from a call or from a file that is no export.
+    fn has_own_records_in(&self, period: Span) -> bool {
+        let mut expired = self.expired_keys.iter().flat_map(|expired| [expired.calls, expired.lines]).flatten();
+        let calls = self.call_keys.0.iter().filter(KeyedCall::is_own_without_order).map(|call| call.at);
+
+        let effects = self.receipts.indexed().filter_map(|(_, receipt)| receipt.effects);
+        let lines = effects.filter(|effects| effects.own_key().is_some_and(|line| !line.role.has_order()));
+        let mut times = calls.chain(lines.map(|effects| effects.at));
+        expired.any(|expired| expired.overlaps(&period)) || times.any(|at| period.contains(at))
+    }
+
+    /// Keeps the keys of an export's lines as those of calls, before their receipts are dropped for lack of room.
+    pub(super) fn keep_keys_of(&mut self, export: Export) {
+        let is_meant = |receipt: &Receipt| {
+            let own = receipt.effects.as_ref().and_then(|effects| effects.export);
+            own.is_some_and(|own| own.is_same_reading(export)) && !receipt.is_outranked()
+        };
+        let as_call = |(digest, receipt): (u64, Receipt)| {
+            let KeyedLine { identity, mark, role, .. } = receipt.key()?;
+            let feeds = self.feeds_of_line(digest, &receipt);
+            Some(KeyedCall {
+                role,
+                caller: Caller::Exporter,
+                ..KeyedCall::new(identity.key, receipt.at(), mark, &feeds)
+            })
+        };
+
+        let calls =
+            Vec::from_iter(self.receipts.indexed().filter(|(_, receipt)| is_meant(receipt)).filter_map(as_call));
+        calls.iter().for_each(|call| self.call_keys.0.push(call));
+    }
+}
+
+impl Profile {
+    /// Returns true if a call without an order repeats an exported line that no receipt can withdraw any more.
+    /// O(1) unless the profile has dropped the receipts of an export.
+    pub(in crate::profile::apply) fn has_forgotten_line(&self, key: Option<RecordKey>, at: Timestamp) -> bool {
+        let Some(history) = self.interactions.as_ref().filter(|history| history.receipts.readings().have_forgotten())
+        else {
+            return false;
+        };
+        let mut lines = history.call_keys.0.iter().filter(|call| call.caller == Caller::Exporter);
+        lines.any(|call| Some(call.key) == key && at.since_ms(call.at).abs() <= SAME_CALL_MS)
+    }
+}

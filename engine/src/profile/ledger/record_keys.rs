@@ -1,0 +1,399 @@
+//! The keys by which a profile recognizes one record in a live call, a line and an export (docs/adr/0084).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::catalog::outcomes::IMPRESSION;
+use crate::catalog::tenant::TenantCatalog;
+use crate::codec;
+use crate::keys::{MetricKey, Micros, OfferKey, OutcomeKey};
+use crate::model::settings::currency::Amount;
+use crate::profile::command::trust::Trust;
+use crate::profile::ledger::event_log::EventBody;
+use crate::profile::ledger::facts::{Claim, Order, RefundId};
+use crate::profile::packed::timed_log::{Timed, TimedLog};
+use crate::profile::state::InteractionHistory;
+use crate::profile::state::metrics::Feed;
+use crate::time::{DAY_MS, Span, Timestamp};
+
+/// A call's time is stored in steps of 2^20 ms, which is about 17 minutes. So 22 bits reach the year 2109.
+const STEP_BITS: u32 = 20;
+const STEP_MS: i64 = 1 << STEP_BITS;
+const STEP_MAX: i64 = (1 << 22) - 1;
+
+/// The flags beside the time of an encoded [`KeyedCall`]. An exported one needs no details, so it is as small as at its exporter.
+const IS_EXPORTED: u32 = 1 << 22;
+const HAS_DETAILS: u32 = 1 << 23;
+
+/// The time within which two systems get the same call. An idempotency key is unique for that long.
+pub(crate) const SAME_CALL_MS: i64 = DAY_MS;
+
+/// 48 bits of a hash of a record's id and its kind. It is the same in every tenant, and prints as 12 hex digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct RecordKey([u8; 6]);
+
+/// The key of a record, and the kind of id that it comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Identity {
+    /// The key of the record.
+    pub key: RecordKey,
+    /// True if the id is an idempotency key, which a later call may use again. The `id` of a line names one record for good.
+    pub is_of_call: bool,
+}
+
+/// A short hash of a stored record, by which an export finds its key among those of the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Mark([u8; 2]);
+
+/// A metric and its generation.
+pub(crate) type MetricVersion = (MetricKey, u32);
+
+/// What a record says about an order. That decides which id the facts of the order know it by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) enum OrderRole {
+    None,
+    Report,
+    RefundWithId,
+    RefundWithoutId,
+}
+
+/// The sender of a [`KeyedCall`].
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(crate) enum Caller {
+    /// A server. An impression has this too, because a page cannot make it worth less.
+    Server,
+    /// A page, with the value that it has reported.
+    Page(Option<Amount>),
+    /// The record is a line of an export whose receipts were dropped for lack of room.
+    Exporter,
+}
+
+/// A live call that came with an id. An impression takes 11 bytes if no metric counts it.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct KeyedCall {
+    pub(crate) key: RecordKey,
+    /// The time of the call's record. The log rounds it up to a step.
+    pub(crate) at: Timestamp,
+    /// The time at which an event leaves the window of its last metric. Otherwise [`Timestamp::FOREVER`].
+    pub(crate) until: Timestamp,
+    pub(crate) mark: Mark,
+    pub(crate) role: OrderRole,
+    pub(crate) caller: Caller,
+    /// The metrics that have counted the call.
+    pub(crate) metrics: Vec<MetricVersion>,
+}
+
+/// The key in the receipt of a line.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct KeyedLine {
+    pub(crate) identity: Identity,
+    pub(crate) mark: Mark,
+    pub(crate) role: OrderRole,
+    pub(crate) amount: Option<Amount>,
+    /// True if the record was older than the history at its import, and its sender has not called it distinct.
+    pub(crate) may_repeat_aged: bool,
+    /// True if another copy of the record counts in its place. The line then counts only in the metrics that lack that copy.
+    pub(crate) is_outranked: bool,
+}
+
+/// The periods of the records that still count, although their keys have aged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
+pub struct ExpiredKeys {
+    /// The period of the live calls without an order.
+    pub(crate) calls: Option<Span>,
+    /// The period of the lines without an order that no export has written. Their receipts still recognize a repeat of the file.
+    pub(crate) lines: Option<Span>,
+    /// The period of the calls with an order, and of the lines and summaries of exports.
+    pub(crate) others: Option<Span>,
+}
+
+impl RecordKey {
+    /// Returns the key of an event with this type. One call has one event, so its offer is left out.
+    pub fn of_event(id: &str, event_type: &str) -> Self {
+        RecordKey::new(id, xxh3_64(event_type.as_bytes()))
+    }
+
+    /// Returns the key of an outcome. One message of a tracking SDK can have outcomes of several offers.
+    pub fn of_outcome(id: &str, catalog: &TenantCatalog, outcome: OutcomeKey, offer: OfferKey) -> Self {
+        let outcome = catalog.outcomes().word(outcome).unwrap_or_default();
+        let offer = catalog.offers().id_of(offer).unwrap_or_default();
+        RecordKey::new(id, xxh3_64_with_seed(outcome.as_bytes(), xxh3_64(offer.as_bytes())))
+    }
+
+    /// Returns the key of the impression that the outcome with this key implies.
+    pub(crate) fn of_implied(self) -> Self {
+        RecordKey::new("", xxh3_64(&self.0))
+    }
+
+    fn new(id: &str, kind: u64) -> Self {
+        let [_, _, bytes @ ..] = xxh3_64_with_seed(id.as_bytes(), kind).to_be_bytes();
+        RecordKey(bytes)
+    }
+
+    /// Parses 12 hex digits; `None` for any other text.
+    pub fn parse(text: &str) -> Option<Self> {
+        let [_, _, bytes @ ..] = u64::from_str_radix(text, 16).ok()?.to_be_bytes();
+        (text.len() == 2 * bytes.len()).then_some(RecordKey(bytes))
+    }
+}
+
+impl fmt::Display for RecordKey {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|byte| write!(formatter, "{byte:02x}"))
+    }
+}
+
+impl Mark {
+    /// Returns the mark of an outcome without an order. That of an impression leaves out the value, which can come later.
+    pub fn of_outcome(at: Timestamp, outcome: OutcomeKey, offer: OfferKey, value: Option<Micros>) -> Self {
+        Mark::new(&(at, outcome, offer, value.filter(|_| outcome != IMPRESSION)))
+    }
+
+    /// Returns the mark of an impression that an outcome has implied.
+    pub fn of_implied(at: Timestamp, offer: OfferKey) -> Self {
+        Mark::new(&(at, offer))
+    }
+
+    /// Returns the mark of an event without an order.
+    pub fn of_event(at: Timestamp, event: &EventBody) -> Self {
+        Mark::new(&(at, &event.name, event.amount))
+    }
+
+    /// Returns the mark of a report or a refund of the order with this `hash`. An event has no `claim`.
+    pub fn of_fact(hash: u64, claim: Option<Claim>, refund: Option<&RefundId>) -> Self {
+        Mark::new(&(hash, claim.map(|claim| (claim.outcome, claim.shown.offer)), refund))
+    }
+
+    fn new(parts: &impl Encode) -> Self {
+        let [.., high, low] = xxh3_64(&codec::encode(parts)).to_be_bytes();
+        Mark([high, low])
+    }
+}
+
+/// Returns the number of the step that has `at`.
+fn step_of(at: Timestamp) -> u32 {
+    (at.0 >> STEP_BITS).clamp(0, STEP_MAX) as u32
+}
+
+/// Returns the step that has `at`, as a period.
+fn period_of(at: Timestamp) -> Span {
+    let from = Timestamp(i64::from(step_of(at)) << STEP_BITS);
+    Span { from, until: from.plus_ms(STEP_MS) }
+}
+
+/// Returns the shortest period that contains `known` and `more`.
+fn extend(known: Option<Span>, more: Option<Span>) -> Option<Span> {
+    known.into_iter().chain(more).reduce(|one, other| one.with(&other))
+}
+
+impl OrderRole {
+    /// Returns the role of a call or a line. A line with only an id of its own is stored as an order without an id.
+    pub(crate) fn of(order: Option<&Order>) -> Self {
+        match order.filter(|order| !order.id.is_empty()).map(|order| &order.message.refund) {
+            None => OrderRole::None,
+            Some(None) => OrderRole::Report,
+            Some(Some(RefundId::Given(_))) => OrderRole::RefundWithId,
+            Some(Some(RefundId::Key(_))) => OrderRole::RefundWithoutId,
+        }
+    }
+
+    pub(crate) fn has_order(self) -> bool {
+        self != OrderRole::None
+    }
+
+    /// Returns true if only the key can show that two records with these roles are one. Otherwise their order tells.
+    pub(crate) fn needs_key_to_match(self, other: OrderRole) -> bool {
+        use OrderRole::{None, RefundWithId, RefundWithoutId};
+        matches!(
+            (self, other),
+            (None, _) | (_, None) | (RefundWithId, RefundWithoutId) | (RefundWithoutId, RefundWithId)
+        )
+    }
+}
+
+impl Caller {
+    pub(crate) fn new(trust: Trust, amount: Option<Amount>) -> Self {
+        if trust == Trust::Key { Caller::Server } else { Caller::Page(amount) }
+    }
+}
+
+impl KeyedCall {
+    /// Returns a server's call without an order, which stays as long as the history. The `feeds` have counted it.
+    pub(crate) fn new<'a>(
+        key: RecordKey,
+        at: Timestamp,
+        mark: Mark,
+        feeds: impl IntoIterator<Item = &'a Feed>,
+    ) -> Self {
+        let metrics = feeds.into_iter().map(Feed::version).collect();
+        KeyedCall { key, at, until: Timestamp::FOREVER, mark, role: OrderRole::None, caller: Caller::Server, metrics }
+    }
+
+    /// Returns true if this profile has had the call itself, and if no order identifies it.
+    pub(crate) fn is_own_without_order(&self) -> bool {
+        !self.role.has_order() && self.caller != Caller::Exporter
+    }
+}
+
+/// A key must not leave before its record, so both of its times are rounded up.
+impl Timed for KeyedCall {
+    fn at(&self) -> Timestamp {
+        period_of(self.at).until
+    }
+
+    fn until(&self) -> Timestamp {
+        if self.until == Timestamp::FOREVER { self.until } else { period_of(self.until).until }
+    }
+}
+
+impl Encode for KeyedCall {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let has_details = self.role.has_order() || !self.metrics.is_empty() || matches!(self.caller, Caller::Page(_));
+        let details_flag = if has_details { HAS_DETAILS } else { 0 };
+        let export_flag = if self.caller == Caller::Exporter { IS_EXPORTED } else { 0 };
+        let [_, head @ ..] = (details_flag | export_flag | step_of(self.at)).to_be_bytes();
+        (head, self.key, self.mark).encode(encoder)?;
+
+        if has_details {
+            let ends = self.until != Timestamp::FOREVER;
+            let steps = ends.then(|| step_of(self.until).saturating_sub(step_of(self.at)));
+            (steps, self.role, self.caller, &self.metrics).encode(encoder)?;
+        }
+        Ok(())
+    }
+}
+
+impl<C> Decode<C> for KeyedCall {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let ([high, middle, low], key, mark) = Decode::decode(decoder)?;
+        let head = u32::from_be_bytes([0, high, middle, low]);
+        let at = Timestamp((i64::from(head) & STEP_MAX) << STEP_BITS);
+        if head & HAS_DETAILS == 0 {
+            let caller = if head & IS_EXPORTED == 0 { Caller::Server } else { Caller::Exporter };
+            return Ok(KeyedCall { caller, ..KeyedCall::new(key, at, mark, []) });
+        }
+
+        let (steps, role, caller, metrics): (Option<u32>, _, _, _) = Decode::decode(decoder)?;
+        let until = steps.map_or(Timestamp::FOREVER, |steps| at.plus_ms(i64::from(steps) << STEP_BITS));
+        Ok(KeyedCall { key, at, until, mark, role, caller, metrics })
+    }
+}
+bincode::impl_borrow_decode!(KeyedCall);
+
+/// The keys of a profile's live calls, in the order of their arrival.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct CallKeys(pub(crate) TimedLog<KeyedCall>);
+
+impl ExpiredKeys {
+    /// Adds the periods of `other`.
+    pub(crate) fn take_in(&mut self, other: &ExpiredKeys) {
+        self.calls = extend(self.calls, other.calls);
+        self.lines = extend(self.lines, other.lines);
+        self.others = extend(self.others, other.others);
+    }
+
+    /// Adds the period of the records in an imported summary.
+    pub(crate) fn add_summary(&mut self, period: Span) {
+        self.others = extend(self.others, Some(period));
+    }
+
+    /// Adds a line without an order.
+    pub(crate) fn add_line(&mut self, at: Timestamp, is_exported: bool) {
+        let period = if is_exported { &mut self.others } else { &mut self.lines };
+        *period = extend(*period, Some(period_of(at)));
+    }
+
+    fn add_call(&mut self, call: &KeyedCall) {
+        let period = if call.is_own_without_order() { &mut self.calls } else { &mut self.others };
+        *period = extend(*period, Some(period_of(call.at)));
+    }
+
+    fn all(&self) -> Option<Span> {
+        extend(extend(self.calls, self.lines), self.others)
+    }
+}
+
+/// Returns the times at which another system may have stamped the records of `period`.
+pub(crate) fn around(period: Span) -> Span {
+    Span { from: period.from.plus_ms(-SAME_CALL_MS), until: period.until.plus_ms(SAME_CALL_MS) }
+}
+
+impl InteractionHistory {
+    pub(crate) fn note_call(&mut self, call: Option<KeyedCall>) {
+        call.iter().for_each(|call| self.call_keys.0.push(call));
+    }
+
+    /// Drops the keys that are due or at least `age_ms` old, and notes the period of those that still count. O(1) if there are none.
+    pub(crate) fn trim_call_keys(&mut self, now: Timestamp, age_ms: i64) {
+        for call in self.call_keys.0.trim(now, age_ms).iter().filter(|call| now < call.until()) {
+            self.expired_keys.get_or_insert_default().add_call(call);
+        }
+    }
+
+    /// Returns the keys for an export of the profile. O(keys · log).
+    pub fn export_keys(&self) -> ExportKeys {
+        let mut by_record = BTreeMap::<_, VecDeque<Identity>>::new();
+        let lines = self.receipts.keyed_lines().filter(|(_, line)| !line.is_outranked);
+        let lines = lines.map(|(at, line)| (at, line.mark, line.identity));
+        let calls =
+            self.call_keys.0.iter().map(|call| (call.at, call.mark, Identity { key: call.key, is_of_call: true }));
+
+        for (at, mark, identity) in calls.chain(lines) {
+            by_record.entry((period_of(at).from, mark)).or_default().push_back(identity);
+        }
+        ExportKeys { by_record, expired: self.expired_keys.as_ref().and_then(|expired| expired.all()) }
+    }
+}
+
+/// The keys that an export has not given to a line yet.
+#[derive(Debug, Default)]
+pub struct ExportKeys {
+    /// The keys, by the start of their step and the mark of their record.
+    by_record: BTreeMap<(Timestamp, Mark), VecDeque<Identity>>,
+    expired: Option<Span>,
+}
+
+impl ExportKeys {
+    /// Removes and returns the key of the record with this time and mark; `None` if the record came without an id.
+    pub fn take(&mut self, at: Timestamp, mark: Mark) -> Option<Identity> {
+        self.by_record.get_mut(&(period_of(at).from, mark))?.pop_front()
+    }
+
+    /// Returns the period of the records with a key that only summaries count. The profile has all records from `since` on.
+    pub fn expired(&self, since: Timestamp) -> Option<Span> {
+        let unused = self.by_record.iter().filter(|((start, _), keys)| *start < since && !keys.is_empty());
+        unused.fold(self.expired, |period, ((start, _), _)| extend(period, Some(period_of(*start))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_small_and_leaves_no_earlier_than_its_record() {
+        let at = Timestamp(1_780_000_000_123);
+        let key = RecordKey::of_event("m1", "purchase");
+        let mark = Mark::of_fact(1, None, None);
+        let view = KeyedCall::new(key, at, mark, []);
+        let event = KeyedCall { until: at.plus_ms(DAY_MS), metrics: vec![(MetricKey(1), 0)], ..view.clone() };
+        assert_eq!([&view, &event].map(|call| codec::encode(call).len()), [11, 18]);
+        assert_eq!(RecordKey::parse(&key.to_string()), Some(key));
+
+        let mut history = InteractionHistory::default();
+        history.call_keys.0.push(&view);
+        history.call_keys.0.push(&event);
+        let mut count_at = |ms| {
+            history.trim_call_keys(at.plus_ms(ms), 2 * DAY_MS);
+            (history.call_keys.0.iter().count(), history.expired_keys.is_some())
+        };
+        let times = [DAY_MS, DAY_MS + STEP_MS, 2 * DAY_MS, 2 * DAY_MS + STEP_MS];
+        assert_eq!(times.map(&mut count_at), [(2, false), (1, false), (1, false), (0, true)]);
+    }
+}
