@@ -59,8 +59,8 @@ pub(crate) type MetricVersion = (MetricKey, u32);
 pub(crate) enum OrderRole {
     None,
     Report,
-    RefundWithId,
-    RefundWithoutId,
+    /// A refund, with a hash of its `refundId` or of the key that stands for it.
+    Refund(u32),
 }
 
 /// The sender of a [`KeyedCall`].
@@ -198,8 +198,7 @@ impl OrderRole {
         match order.filter(|order| !order.id.is_empty()).map(|order| &order.message.refund) {
             None => OrderRole::None,
             Some(None) => OrderRole::Report,
-            Some(Some(RefundId::Given(_))) => OrderRole::RefundWithId,
-            Some(Some(RefundId::Key(_))) => OrderRole::RefundWithoutId,
+            Some(Some(refund)) => OrderRole::Refund(xxh3_64(&codec::encode(refund)) as u32),
         }
     }
 
@@ -209,11 +208,11 @@ impl OrderRole {
 
     /// Returns true if only the key can show that two records with these roles are one. Otherwise their order tells.
     pub(crate) fn needs_key_to_match(self, other: OrderRole) -> bool {
-        use OrderRole::{None, RefundWithId, RefundWithoutId};
-        matches!(
-            (self, other),
-            (None, _) | (_, None) | (RefundWithId, RefundWithoutId) | (RefundWithoutId, RefundWithId)
-        )
+        match (self, other) {
+            (OrderRole::None, _) | (_, OrderRole::None) => true,
+            (OrderRole::Refund(one), OrderRole::Refund(two)) => one != two,
+            (OrderRole::Report, _) | (_, OrderRole::Report) => false,
+        }
     }
 }
 

@@ -309,11 +309,11 @@ async fn a_file_corrects_and_removes_its_orders_after_a_move() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refund_counts_once_if_only_its_call_or_only_its_line_has_a_refund_id() {
+async fn a_refund_counts_once_even_if_its_call_and_its_line_differ_in_their_refund_id() {
     let refund = |id| with(PURCHASE.fields("ann"), json!({"orderId": "7", "value": -3, "refundId": id}));
-    for ((of_call, of_line), is_line_first) in
-        [(Some("r"), None), (None, Some("r"))].into_iter().flat_map(|ids| [(ids, false), (ids, true)])
-    {
+    // A tracking SDK's refund has its `messageId` as the default.
+    let refund_ids = [(Some("r"), None), (None, Some("r")), (Some("m2"), Some("r"))];
+    for ((of_call, of_line), is_line_first) in refund_ids.into_iter().flat_map(|ids| [(ids, false), (ids, true)]) {
         let [old, new] = [open().await, open().await];
         let file = json!({"history": [with(refund(of_line), json!({"id": "m2", "timestamp": now(&old)}))]});
         old.report("events", with(PURCHASE.fields("ann"), json!({"orderId": "7"}))).await;
