@@ -44,7 +44,7 @@ impl<L: StateReader> Draft<'_, L> {
         let mark = Mark::of_fact(order.hash, None, order.message.refund.as_ref());
         let call = event.record_key.map(|key| KeyedCall::new(key, at, mark, &event.metrics.feeds));
         let caller = Caller::new(self.trust, order.message.amount);
-        let call = call.map(|call| KeyedCall { role: OrderRole::of(Some(order)), caller, ..call });
+        let call = call.map(|call| KeyedCall { role: OrderRole::of(call.key, Some(order)), caller, ..call });
         let has_line = self.withdraw_lines_of(profile, call.as_ref())?;
 
         let fact = order.fact(self.trust.into(), at, None, &event.metrics.feeds);

@@ -531,7 +531,7 @@ impl Respond {
 
         let caller = if self.outcome == IMPRESSION { Caller::Server } else { Caller::new(trust, self.value) };
         Some(KeyedCall {
-            role: OrderRole::of(self.order.as_deref()),
+            role: OrderRole::of(key, self.order.as_deref()),
             caller,
             ..KeyedCall::new(key, at, mark, self.own_feeds())
         })

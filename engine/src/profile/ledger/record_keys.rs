@@ -59,6 +59,8 @@ pub(crate) type MetricVersion = (MetricKey, u32);
 pub(crate) enum OrderRole {
     None,
     Report,
+    /// An event whose order has the record's own id, as a tracking SDK's purchase without an `order_id` does.
+    ReportUnderOwnId,
     /// A refund, with a hash of its `refundId` or of the key that stands for it.
     Refund(u32),
 }
@@ -193,12 +195,13 @@ fn extend(known: Option<Span>, more: Option<Span>) -> Option<Span> {
 }
 
 impl OrderRole {
-    /// Returns the role of a call or a line. A line with only an id of its own is stored as an order without an id.
-    pub(crate) fn of(order: Option<&Order>) -> Self {
-        match order.filter(|order| !order.id.is_empty()).map(|order| &order.message.refund) {
-            None => OrderRole::None,
-            Some(None) => OrderRole::Report,
-            Some(Some(refund)) => OrderRole::Refund(xxh3_64(&codec::encode(refund)) as u32),
+    /// Returns the role of a call or a line with this `key`. A line without an `orderId` can be stored as an order without an id.
+    pub(crate) fn of(key: RecordKey, order: Option<&Order>) -> Self {
+        let Some(order) = order.filter(|order| !order.id.is_empty()) else { return OrderRole::None };
+        match &order.message.refund {
+            Some(refund) => OrderRole::Refund(xxh3_64(&codec::encode(refund)) as u32),
+            None if key == RecordKey::of_event(&order.id, &order.message.name) => OrderRole::ReportUnderOwnId,
+            None => OrderRole::Report,
         }
     }
 
@@ -211,7 +214,8 @@ impl OrderRole {
         match (self, other) {
             (OrderRole::None, _) | (_, OrderRole::None) => true,
             (OrderRole::Refund(one), OrderRole::Refund(two)) => one != two,
-            (OrderRole::Report, _) | (_, OrderRole::Report) => false,
+            (OrderRole::Refund(_), _) | (_, OrderRole::Refund(_)) => false,
+            (OrderRole::Report | OrderRole::ReportUnderOwnId, _) => self != other,
         }
     }
 }

@@ -130,6 +130,7 @@ async fn check(choices: &mut Choices<'_>) {
         let step = *choices.pick(&["call", "call", "line", "line", "export", "merge", "wait"]);
         steps.push((step, record, customer, targets));
 
+        pass(&shops, Duration::from_secs(1));
         match step {
             "call" if called.insert(record.number) => {
                 for &target in targets {
@@ -144,7 +145,6 @@ async fn check(choices: &mut Choices<'_>) {
                 }
             }
             "export" => {
-                pass(&shops, Duration::from_secs(1));
                 new.import(json!({"history": export(old).await})).await;
                 sent[1] = &sent[0] | &sent[1];
             }
@@ -208,6 +208,10 @@ async fn an_imported_order_never_gives_way_to_a_copy_without_its_order() {
     assert!(shop.refused("POST", "import", history("lead")).await.contains("orderId"));
     let merge = shop.node.call("POST", "/api/v1/profiles/ann/merge", r#"{"from": "lead"}"#).await;
     assert_eq!(merge.status, 409, "{}", merge.json());
+
+    // A message without an `order_id` reports an order under its own id.
+    Record { kind: Kind::Message, ..PURCHASE }.send(&shop, "bob").await;
+    assert!(shop.refused("POST", "import", history("bob")).await.contains("orderId"));
     assert_eq!(counts(&shop).await, [0, 0, 10]);
 }
 

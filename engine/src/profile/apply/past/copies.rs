@@ -87,7 +87,9 @@ impl RecordCopy {
             (Route::Call(_), Route::Call(_)) => true,
             (Route::Call(Caller::Page(reported)), _) => other.says_more_than_page(reported),
             (_, Route::Call(Caller::Page(reported))) => self.says_more_than_page(reported),
-            _ => self.rank() == other.rank(),
+            // The lines of files are told apart by their digests, which have their orders and offers.
+            (Route::File, Route::File) => self.is_of_call == other.is_of_call,
+            _ => false,
         };
 
         let is_reused = are_calls && self.at.since_ms(other.at).abs() > SAME_CALL_MS;
@@ -111,7 +113,7 @@ impl RecordCopy {
             Route::Export(export) => Some((export.exporter, export.at, export.source)),
             Route::File | Route::Call(_) => None,
         };
-        (matches!(self.route, Route::Call(_)), export, self.is_of_call)
+        (matches!(self.route, Route::Call(_)), export.is_some(), self.role.has_order(), export, self.is_of_call)
     }
 
     /// Returns true if an exporter has imported the same record as `line`, whose file can therefore correct or remove this copy.
@@ -122,7 +124,10 @@ impl RecordCopy {
 
     /// Checks that the order of this line, whose refunds must go on to lower it, is not lost if `winner` counts in its place.
     fn check_order_stays(&self, winner: &RecordCopy) -> Result<(), Refusal> {
-        if self.role.has_order() && !winner.role.has_order() { Err(Refusal::OrderOfOneCopy) } else { Ok(()) }
+        match (self.role, winner.role) {
+            (OrderRole::None, _) | (OrderRole::Refund(_), OrderRole::Refund(_)) => Ok(()),
+            _ => Err(Refusal::OrderOfOneCopy),
+        }
     }
 
     fn outranks(&self, other: &RecordCopy) -> bool {
@@ -298,7 +303,7 @@ impl PastRecord {
             (PastEntry::None | PastEntry::Total(_), None) => return None,
         };
 
-        let role = OrderRole::of(self.order.as_deref());
+        let role = OrderRole::of(identity.key, self.order.as_deref());
         let may_repeat_aged = self.is_aged && !self.is_distinct;
         Some(KeyedLine { identity, mark, role, amount, may_repeat_aged, is_outranked: false })
     }
@@ -341,8 +346,7 @@ impl InteractionHistory {
     /// have counted those. O(1) unless the profile has imported an export.
     fn exported_reports_of(&self, record: &PastRecord) -> Vec<Fact> {
         let is_of_file = record.export.is_none() && !self.receipts.readings().is_empty();
-        let order =
-            record.order.as_deref().filter(|order| is_of_file && OrderRole::of(Some(order)) == OrderRole::Report);
+        let order = record.order.as_deref().filter(|order| is_of_file && !order.id.is_empty() && !order.is_refund());
         let Some((order, stored)) = order.and_then(|order| Some((order, self.orders.get(order.hash)?))) else {
             return Vec::new();
         };
