@@ -457,6 +457,7 @@ async fn check_trial(steps: &[Step], trial: usize, missed: Option<usize>, is_rev
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn a_final_export_gives_its_redemptions_to_a_cluster_that_has_had_a_trial_and_live_calls() {
     let step = |customer, call| Step { call, customer, offer: "bike", total: 10 };
     let [of_ann, of_lead] = IDS.map(|id| step(id, Call::Redemption));
