@@ -54,7 +54,7 @@ pub struct Mark([u8; 2]);
 /// A metric and its generation.
 pub(crate) type MetricVersion = (MetricKey, u32);
 
-/// What a record says about an order. That decides which id the facts of the order know it by.
+/// The role of a record in an order: a report, a refund, or neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum OrderRole {
     None,

@@ -203,7 +203,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Withdraws the lines of a `call` that is about to count. Returns true if it has any. O(log receipts) if it has none.
     ///
     /// # Errors
-    /// One of the lines names an order, and the call does not.
+    /// One of the lines names an order that the call does not.
     pub(in crate::profile::apply) fn withdraw_lines_of(
         &mut self,
         profile: &mut Profile,
