@@ -287,9 +287,10 @@ impl<'a> Upload<'a> {
         if skipped > 0 && *kind == Kind::OptOuts {
             eprintln!("{source}: opt-outs skipped because their customers were erased: {skipped}");
         } else if skipped > 0 {
-            let advice = "no action is needed for records that were imported before or precede their customer's \
-                erasure. If a warning below reports events that no behavioral metric counts, create the metric and \
-                import again. If other new records are missing, import only those, each with a unique id";
+            let advice = "no action is needed for records that were imported before, have arrived as live calls, or \
+                precede their customer's erasure. If a warning below reports events that no behavioral metric counts, \
+                create the metric and import again. If other new records are missing, import only those, each with a \
+                unique id";
             eprintln!("{source}: lines that added nothing: {skipped}; {advice}");
         }
     }
