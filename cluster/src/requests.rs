@@ -79,6 +79,8 @@ pub struct Call {
     pub spares_budgets: bool,
     /// True if a decision for a merged customer id unlinks the id, instead of using the merged profile.
     pub ends_alias: bool,
+    /// For a merge: true if the caller says that the two profiles have no record in common whose key has aged.
+    pub is_distinct: bool,
 }
 
 impl Call {
@@ -98,6 +100,7 @@ impl Call {
             is_excess: false,
             spares_budgets: false,
             ends_alias: false,
+            is_distinct: false,
         }
     }
 
@@ -107,7 +110,7 @@ impl Call {
     }
 }
 
-// The deadline travels beside a request, and the leader reads only that one. Only the calling node reads `ends_alias`.
+// The deadline travels beside a request, and the leader reads only that one. Only the calling node reads the skipped flags.
 impl Encode for Call {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let Call {
@@ -124,6 +127,7 @@ impl Encode for Call {
             is_excess,
             spares_budgets,
             ends_alias: _,
+            is_distinct: _,
         } = self;
         (idempotency, record_key).encode(encoder)?;
         (supersedes, dry_run, trace, page, at, focus, trust, is_excess, spares_budgets).encode(encoder)
@@ -148,6 +152,7 @@ impl<C> Decode<C> for Call {
             is_excess,
             spares_budgets,
             ends_alias: false,
+            is_distinct: false,
         })
     }
 }

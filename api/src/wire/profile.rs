@@ -21,6 +21,8 @@ record! {
     pub struct MergeProfile {
         /// The id of the profile to merge in, such as a visitor's id before sign-in.
         pub from: Customer => "from",
+        /// True if the two profiles have no record in common whose id has expired. Otherwise the merge is a 409 if they may have one.
+        pub distinct: bool => "distinct" = false,
     }
 }
 

@@ -1900,6 +1900,7 @@ class MatchCreativesFlowNode(TypedDict):
 MergeProfile = TypedDict(
     "MergeProfile",
     {
+        "distinct": NotRequired[bool | None],
         "from": str,
     },
 )
@@ -4720,6 +4721,7 @@ class ListedRecord(TypedDict):
     exportedAt: str
     exportedBy: str
     followsOrder: NotRequired[bool]
+    fromPage: NotRequired[bool]
     id: NotRequired[str | None]
     idHash: NotRequired[str | None]
     impliedUntil: NotRequired[str | None]

@@ -5335,6 +5335,7 @@ export interface components {
             exportedAt: string;
             exportedBy: string;
             followsOrder?: boolean;
+            fromPage?: boolean;
             id?: string | null;
             idHash?: string | null;
             impliedUntil?: string | null;
@@ -5449,6 +5450,8 @@ export interface components {
             type: "match_creatives";
         };
         MergeProfile: {
+            /** @default false */
+            distinct?: boolean | null;
             from: string;
         };
         Merged: {

@@ -415,7 +415,8 @@ impl Handle {
     ) -> Result<(), FailedStep> {
         loop {
             let merge = MergeId(self.local().entropy.u64());
-            let step = MergeStep::Expect { from: from.clone(), through: (named != customer).then(|| named.clone()) };
+            let through = (named != customer).then(|| named.clone());
+            let step = MergeStep::Expect { from: from.clone(), through, is_distinct: call.is_distinct };
             let expect = Box::new(Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step });
             // A second merge could undo a sign-out. So the call never starts over after an unknown outcome.
             self.write_one(tenant, customer, ShardOp::Merge(expect), call).await.map_err(FailedStep::AtMostOnce)?;
@@ -585,15 +586,21 @@ impl Handle {
 /// or an erased order or an import is in the way.
 fn still_shares_opt_outs(error: &Error) -> bool {
     match error {
-        Error::Unmergeable(reason) => matches!(
-            reason,
+        Error::Unmergeable(reason) => match reason {
             Unmergeable::TooLarge
-                | Unmergeable::TooMany
-                | Unmergeable::ChangesErasedOrder(_)
-                | Unmergeable::OrderErasedTwice
-                | Unmergeable::OrderExpired
-                | Unmergeable::RefusedExport(_)
-        ),
+            | Unmergeable::TooMany
+            | Unmergeable::ChangesErasedOrder(_)
+            | Unmergeable::OrderErasedTwice
+            | Unmergeable::OrderExpired
+            | Unmergeable::RefusedExport(_)
+            | Unmergeable::CopiesDiffer
+            | Unmergeable::KeyExpired => true,
+            Unmergeable::Itself
+            | Unmergeable::Busy
+            | Unmergeable::GivenUp
+            | Unmergeable::IntoVisitor
+            | Unmergeable::AlreadyMerged { .. } => false,
+        },
         Error::Unavailable { reason, .. } => *reason == Refusal::MemoryLow.to_string(),
         // A page gets `Invalid` once it has used up its share of the target's links.
         other => matches!(other, Error::QuotaExceeded(_) | Error::Invalid(_)),

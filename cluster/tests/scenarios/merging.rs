@@ -82,7 +82,7 @@ async fn begin(cluster: &Cluster, (source, target): (usize, usize), steps: usize
     let inner = &cluster.node(1).inner;
     let merging = inner.merging();
     let step = async |at: &CustomerId, step| merging.step(of, at, step, soon()).await.unwrap();
-    step(&target, MergeStep::Expect { from: source.clone(), through: None }).await;
+    step(&target, MergeStep::Expect { from: source.clone(), through: None, is_distinct: false }).await;
     if steps == 0 {
         return;
     }
@@ -95,7 +95,7 @@ async fn begin(cluster: &Cluster, (source, target): (usize, usize), steps: usize
 
 /// Returns the command that starts a merge.
 pub(super) fn expect((source, target): (usize, usize)) -> ShardOp {
-    let step = MergeStep::Expect { from: customer(source), through: None };
+    let step = MergeStep::Expect { from: customer(source), through: None, is_distinct: false };
     ShardOp::Merge(Box::new(Merge { tenant: tenant(), customer: customer(target), merge: MergeId(7), step }))
 }
 

@@ -252,8 +252,7 @@ fn records<'a>(
             let waits_for = order.awaits_order(&fact).then_some("order");
             let redeemer = has_several.then_some(fact.message.redeemer);
             let follows_order = fact.follows_order();
-            let mark = Mark::of_fact(order.hash, fact.claim, fact.message.refund.as_ref());
-            let identity = keys.take(fact.at, mark).into();
+            let identity = keys.take_of_fact(&order, &fact).into();
             let line = ListedRecord { waits_for, redeemer, follows_order, identity, ..line_of(catalog, fact, number) };
             let line = match order.id.is_empty() {
                 true => ListedRecord { id: Some(format!("{:016x}", order.hash)), ..line },
@@ -273,7 +272,7 @@ fn records<'a>(
 }
 
 /// Returns the conversions that a coupon, a product or a redemption points to, but that do not count yet.
-fn waiting_claims<'a>(catalog: &'a TenantCatalog, profile: &Profile) -> Vec<ListedRecord<'a>> {
+fn waiting_claims<'a>(catalog: &'a TenantCatalog, profile: &Profile, keys: &mut ExportKeys) -> Vec<ListedRecord<'a>> {
     let mut lines = Vec::new();
     for order in profile.interactions.iter().flat_map(|history| history.orders.iter()) {
         for Candidate { claim, message, .. } in profile.waiting_claims(&order) {
@@ -285,6 +284,7 @@ fn waiting_claims<'a>(catalog: &'a TenantCatalog, profile: &Profile) -> Vec<List
 
             let fact =
                 Fact { source: Source::Server, at, message: message.clone(), claim: Some(*claim), feeds: Vec::new() };
+            let identity = keys.take_of_fact(&order, &fact).into();
             let line = line_of(catalog, fact, 0);
             let id = Some(format!("{awaited}-{}", at.0));
             lines.push(ListedRecord {
@@ -292,6 +292,7 @@ fn waiting_claims<'a>(catalog: &'a TenantCatalog, profile: &Profile) -> Vec<List
                 id,
                 waits_for: Some(awaited),
                 withheld: false,
+                identity,
                 ..line
             });
         }
@@ -330,6 +331,7 @@ fn history<'a>(
 
     let mut keys = stored.interactions.as_ref().map(|history| history.export_keys()).unwrap_or_default();
     let records = records(catalog, profile, &stored, &mut keys);
+    let waiting = waiting_claims(catalog, &stored, &mut keys);
 
     // Each summary names the orders, because an import may get any of them alone.
     let expired = stored.interactions.as_ref().map(|history| history.orders_without_facts()).unwrap_or_default();
@@ -345,7 +347,7 @@ fn history<'a>(
     };
 
     let summaries = summaries.into_iter().enumerate().filter_map(summarize);
-    let lines = records.into_iter().chain(summaries).map(exempt).chain(waiting_claims(catalog, &stored));
+    let lines = records.into_iter().chain(summaries).map(exempt).chain(waiting);
     lines.map(|line| ListedRecord { exported_by: &export.by, exported_at: &export.at, ..line }).collect()
 }
 

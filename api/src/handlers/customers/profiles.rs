@@ -277,7 +277,8 @@ pub async fn forget_traces(ctx: Arc<RequestContext>) -> HandlerResult {
 pub async fn merge(ctx: Arc<RequestContext>) -> HandlerResult {
     let customer = written_customer(&ctx)?;
     let body: MergeProfile = typed(&ctx.json()?)?;
-    ctx.handle().merge_profiles(ctx.tenant(), &customer, &CustomerId(body.from.0), Call::until(ctx.deadline)).await?;
+    let call = Call { is_distinct: body.distinct, ..Call::until(ctx.deadline) };
+    ctx.handle().merge_profiles(ctx.tenant(), &customer, &CustomerId(body.from.0), call).await?;
     get(ctx).await
 }
 

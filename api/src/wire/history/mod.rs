@@ -46,7 +46,10 @@ record! {
         pub id_hash: Option<Name> => "idHash" = None,
         /// Set by an export of profiles: a hash of the idempotency key or the `messageId` of the record's live call.
         pub key_hash: Option<Name> => "keyHash" = None,
-        /// True if the line repeats none of the customer's records whose ids have expired. Otherwise a line from their period is refused.
+        /// Set by an export of profiles, with `keyHash`: true if a page has made the call.
+        pub from_page: bool => "fromPage" = false,
+        /// True if the line is a record of its own. Otherwise it is refused if it may repeat a record whose id has expired,
+        /// or a page's call with a lower value.
         pub distinct: bool => "distinct" = false,
         /// The order that the line reports, with its total as `value`, or that the line refunds.
         pub order_id: Option<Name> => "orderId" = None,

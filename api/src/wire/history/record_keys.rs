@@ -20,6 +20,9 @@ pub(crate) struct ListedIdentity {
     /// A hash of the idempotency key or the `messageId` of the record's live call.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_hash: Option<String>,
+    /// True if a page has made that call.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    from_page: bool,
 }
 
 /// A period of time.
@@ -32,7 +35,8 @@ pub(crate) struct ListedPeriod {
 impl From<Option<Identity>> for ListedIdentity {
     fn from(identity: Option<Identity>) -> Self {
         let hash = |is_of_call| identity.filter(|own| own.is_of_call == is_of_call).map(|own| own.key.to_string());
-        ListedIdentity { id_hash: hash(false), key_hash: hash(true) }
+        let from_page = identity.is_some_and(|own| own.is_of_page);
+        ListedIdentity { id_hash: hash(false), key_hash: hash(true), from_page }
     }
 }
 
@@ -53,7 +57,7 @@ pub(crate) fn exported_identity(line: &PastLine, faults: &mut Faults) -> Option<
     if key.is_none() {
         faults.add_at(field, "must be the text that the export has written");
     }
-    Some(Identity { key: key?, is_of_call })
+    Some(Identity { key: key?, is_of_call, is_of_page: is_of_call && line.from_page })
 }
 
 /// Returns the identity that follows from the line's `id`. An export has made up the ids of its lines, so they have none.
@@ -63,7 +67,7 @@ pub(crate) fn own_identity(catalog: &TenantCatalog, line: &PastLine, offer: Opti
         Some(outcome) => RecordKey::of_outcome(id, catalog, catalog.outcomes().get(&outcome.0)?.key, offer?),
         None => RecordKey::of_event(id, &line.event_type.as_ref()?.0),
     };
-    Some(Identity { key, is_of_call: false })
+    Some(Identity { key, is_of_call: false, is_of_page: false })
 }
 
 /// Returns the period in the `expiredIds` of a summary.

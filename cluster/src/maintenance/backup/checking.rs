@@ -281,7 +281,7 @@ mod tests {
     }
 
     fn merge_without_redirects(state: &mut ShardState, merge: u64, from: &str, into: &str) {
-        step(state, into, merge, MergeStep::Expect { from: CustomerId::new(from), through: None });
+        step(state, into, merge, MergeStep::Expect { from: CustomerId::new(from), through: None, is_distinct: false });
         step(state, from, merge, MergeStep::Seal { into: CustomerId::new(into) });
         let transfer = state.transfer(&id(from), MergeId(merge)).unwrap();
         step(state, into, merge, MergeStep::Receive(Box::new(transfer)));

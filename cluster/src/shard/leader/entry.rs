@@ -477,6 +477,9 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         | Refusal::OrderExpired(_)
         | Refusal::RefundOfExpiredOrder(_)
         | Refusal::OrderOfOneCopy
+        | Refusal::LowerCopyOfPage
+        | Refusal::WaitingCopy
+        | Refusal::BackdatedCall
         | Refusal::KeyExpired
         | Refusal::KeyInSummary
         | Refusal::NeedsSingleRows

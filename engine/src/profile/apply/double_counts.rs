@@ -1,4 +1,4 @@
-//! Refuses the imported lines, and the merges, that could lose a live call or count a record twice (docs/adr/0083).
+//! Refuses the imported lines, the merges and the late calls that could lose a live call or count a record twice (docs/adr/0083).
 //!
 //! An export replaces the earlier ones of its tenant. That needs their receipts. A summary names its orders, but not their calls.
 
@@ -6,19 +6,20 @@ use crate::keys::CustomerId;
 use crate::profile::apply::Refusal;
 use crate::profile::apply::merging::{MergeSide, Unmergeable};
 use crate::profile::command::past::{PastRecord, PastRecords};
+use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::expired_orders::{ExpiredOrders, OrderMark};
 use crate::profile::ledger::fact_set::FactSet;
-use crate::profile::ledger::facts::{Fact, Order, OrderFacts};
+use crate::profile::ledger::facts::{Order, OrderFacts};
 use crate::profile::ledger::readings::{Export, Reading};
 use crate::profile::ledger::receipts::{Effects, Stored};
-use crate::profile::state::InteractionHistory;
+use crate::profile::state::{InteractionHistory, Profile};
 use crate::time::Timestamp;
 
 /// The ids of a profile, and its history.
 type Side<'a> = (&'a [&'a CustomerId], &'a InteractionHistory);
 
 /// Checks that a merge counts nothing again that one profile has counted for good. O(orders + receipts) if one of them has
-/// expired orders or keys, or has imported summaries or the export of a merged customer.
+/// expired orders, or has imported summaries or the export of a merged customer.
 ///
 /// # Errors
 /// An order has expired in one profile, or one profile would refuse what the other has imported.
@@ -34,11 +35,37 @@ pub(super) fn check_merge(source: Side<'_>, target: Side<'_>, now: Timestamp) ->
         if expired.may_overlap(&other.expired_orders) || other.orders_among(expired).next().is_some() {
             return Err(Unmergeable::OrderExpired);
         }
-        if one.refuses_lines_of(other) {
-            return Err(Unmergeable::KeyExpired(side));
-        }
     }
     Ok(())
+}
+
+/// Checks that a merge can match all the records that both profiles have under one id. O(keys + receipts).
+///
+/// # Errors
+/// They may have such a record, and its key has aged in one of them.
+pub(super) fn check_keys(source: &InteractionHistory, target: &InteractionHistory) -> Result<(), Unmergeable> {
+    let may_repeat = |one: &InteractionHistory, other: &InteractionHistory| {
+        let has_period =
+            one.expired_keys.is_some() && other.keyed_periods().any(|period| one.may_repeat_expired(period));
+        has_period || one.receipts.share_old_line(&other.receipts)
+    };
+
+    if may_repeat(source, target) || may_repeat(target, source) {
+        return Err(Unmergeable::KeyExpired);
+    }
+    Ok(())
+}
+
+impl Profile {
+    /// Checks a live call that reports or refunds `order`, and that has the time `at`. O(log orders + readings).
+    ///
+    /// # Errors
+    /// The order counts without its facts.
+    pub(super) fn check_order_is_open(&self, order: &Order, at: Timestamp) -> Result<(), OrderError> {
+        let Some(history) = &self.interactions else { return Ok(()) };
+        let has_order = |orders: &ExpiredOrders| orders.may_have_dated(OrderMark { hash: order.hash, at });
+        if history.counts_for_good(has_order, None) { Err(OrderError::Expired) } else { Ok(()) }
+    }
 }
 
 impl InteractionHistory {
@@ -99,10 +126,9 @@ impl InteractionHistory {
     /// exports that it `replaces`.
     fn check_summarized(&self, reading: &Reading, replaces: impl Fn(Export) -> bool) -> Result<(), Refusal> {
         let orders = &reading.summarized;
-        let export_of = |line: &Fact| self.receipts.get(line.message.variant, line.at)?.effects?.export;
         let is_replaced = |order: &OrderFacts| {
             let mut lines = order.facts.iter().filter(|fact| fact.is_line());
-            !order.has_live_additions() && lines.all(|line| export_of(line).is_some_and(&replaces))
+            !order.has_live_additions() && lines.all(|line| self.receipts.export_of(line).is_some_and(&replaces))
         };
         if let Some(order) = self.orders_among(orders).find(|order| !is_replaced(order)) {
             return Err(Refusal::OrderInSummary(order.id));
@@ -125,7 +151,7 @@ impl InteractionHistory {
         })
     }
 
-    /// Checks a new line that reports or refunds `order` at the time `at`. An exported line that waits passes, as a live call does.
+    /// Checks a new line that reports or refunds `order` at the time `at`. An exported line that waits passes, because it counts nothing.
     ///
     /// # Errors
     /// The order counts without its facts. So a report would count it again, and a refund would lower nothing.
@@ -135,23 +161,26 @@ impl InteractionHistory {
         }
 
         if order.is_refund() {
-            // A live report after the expiry is a new order, which a refund can lower.
+            // A full set of expired orders matches every refund, including those of the orders that the profile has.
             let can_lower = || self.orders.get(order.hash).is_some_and(|stored| OrderMark::of(&stored).is_some());
-            if self.has_counted_for_good(OrderMark::undated(order.hash), line.export) && !can_lower() {
+            if self.counts_for_good(|orders| orders.may_have(OrderMark::undated(order.hash)), line.export)
+                && !can_lower()
+            {
                 return Err(Refusal::RefundOfExpiredOrder(order.id.to_string()));
             }
-        } else if self.has_counted_for_good(OrderMark { hash: order.hash, at }, line.export) {
+        } else if self.counts_for_good(|orders| orders.may_have(OrderMark { hash: order.hash, at }), line.export) {
             return Err(Refusal::OrderExpired(order.id.to_string()));
         }
         Ok(())
     }
 
-    /// Returns true if the order may have expired here, or may be in the summaries of another profile than that of `export`.
-    fn has_counted_for_good(&self, order: OrderMark, export: Option<Export>) -> bool {
+    /// Returns true if `has_order` finds an order among those that have expired here, or in the summaries of another
+    /// profile than that of `export`.
+    fn counts_for_good(&self, has_order: impl Fn(&ExpiredOrders) -> bool, export: Option<Export>) -> bool {
         let is_foreign = |reading: &&Reading| export.is_none_or(|own| !reading.is_of_source(own));
         let mut readings = self.receipts.readings().iter().filter(is_foreign);
-        self.expired_orders.may_have(order)
-            || readings.any(|reading| reading.summarized.may_have(order) && self.has_summaries_of(reading))
+        has_order(&self.expired_orders)
+            || readings.any(|reading| has_order(&reading.summarized) && self.has_summaries_of(reading))
     }
 
     /// Returns the orders that count without their facts: those that have expired here, and those of imported summaries.

@@ -22,6 +22,10 @@ impl<L: StateReader> Draft<'_, L> {
         let mut profile = self.open_active(&id)?;
         let mut answer = Responded::default();
         let at = event.at.map_or(self.now(), |at| at.min(self.now()));
+        if let Some(key) = event.record_key {
+            profile.check_backdated_call(key, event.order.as_deref(), at, self.now())?;
+        }
+
         match event.order.as_deref() {
             Some(order) if self.repeats_erased_order(&profile, order)? => {}
             Some(order) => answer = self.record_order_event(&id, &mut profile, (event, order), at)?,
@@ -41,13 +45,17 @@ impl<L: StateReader> Draft<'_, L> {
         at: Timestamp,
     ) -> Result<Responded, Refusal> {
         self.check_order_is_own(id, profile, order)?;
+        let fact = order.fact(self.trust.into(), at, None, &event.metrics.feeds);
+        if fact.is_outcome() || !fact.feeds.is_empty() || order.is_refund() {
+            profile.check_order_is_open(order, at)?;
+        }
+
         let mark = Mark::of_fact(order.hash, None, order.message.refund.as_ref());
         let call = event.record_key.map(|key| KeyedCall::new(key, at, mark, &event.metrics.feeds));
         let caller = Caller::new(self.trust, order.message.amount);
         let call = call.map(|call| KeyedCall { role: OrderRole::of(call.key, Some(order)), caller, ..call });
         let has_line = self.withdraw_lines_of(profile, call.as_ref())?;
 
-        let fact = order.fact(self.trust.into(), at, None, &event.metrics.feeds);
         let recorded = self.record_fact(id, profile, order, &fact, Default::default())?;
         let history = profile.interactions.get_or_insert_default();
         history.metrics.forget(&event.metrics.deleted);

@@ -10,7 +10,7 @@ use crate::budget::loans::{LentTotals, Loan};
 use crate::codec::encoded_len;
 use crate::keys::{CustomerId, OptOut, Symbol, TenantId};
 use crate::limits::{ALIAS_END_RETRY_MS, MERGED_MS, PROFILE_TRANSFER_BYTES};
-use crate::profile::apply::double_counts::check_merge;
+use crate::profile::apply::double_counts::{check_keys, check_merge};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
@@ -95,19 +95,19 @@ pub enum Unmergeable {
          until then, send opt-outs to both ids"
     )]
     RefusedExport(MergeSide),
-    /// One profile has imported an order, and the other has the same record without that order.
+    /// One profile has a line, and the other has a copy of its record that cannot count in its place.
     #[error(
-        "one profile has imported a line with an orderId, and the other has a record with the same id but without an \
-         orderId; import that line again with \"deleted\": true, and then merge; until then, send opt-outs to both ids"
+        "one profile has an imported line, and the other has a record with the same id that differs in its orderId or is a \
+         page's call with a lower value; import that line again with \"deleted\": true, and then merge; until then, send \
+         opt-outs to both ids"
     )]
-    OrderOfOneCopy,
-    /// The profile on this side has imported old lines that may repeat the other one's records, whose keys have aged.
+    CopiesDiffer,
+    /// The two profiles may have the same record, whose key has aged in one of them.
     #[error(
-        "the {0} profile has imported lines with an id that may repeat the other profile's live calls, whose ids have \
-         expired (historySeconds); import the lines from that time again with \"deleted\": true, merge, and then import \
-         those that have not counted yet with \"distinct\": true; until then, send opt-outs to both ids"
+        "both profiles may have counted the same record, and the ids of that time have expired (historySeconds); if their \
+         records are different ones, merge them with \"distinct\": true; until then, send opt-outs to both ids"
     )]
-    KeyExpired(MergeSide),
+    KeyExpired,
 }
 
 /// One of the two profiles of a merge.
@@ -309,7 +309,9 @@ impl<L: StateReader> Draft<'_, L> {
         let mut profile = self.open_profile(&id);
         let left_by = profile.away().map(|away| away.merge);
         match &merge.step {
-            MergeStep::Expect { from, through } => self.expect(&mut profile, merge, from, through.as_ref())?,
+            MergeStep::Expect { from, through, is_distinct } => {
+                self.expect(&mut profile, merge, (from, through.as_ref()), *is_distinct)?
+            }
             MergeStep::NoteReturn(other) => self.note_return(&mut profile, merge.merge, other.as_ref())?,
             MergeStep::NoteGiven { person, opt_outs } => self.note_given(&id, &mut profile, person, opt_outs),
             MergeStep::NoteParent(parent) if is_sealed(&profile, merge.merge) => {
@@ -370,8 +372,8 @@ impl<L: StateReader> Draft<'_, L> {
         &self,
         profile: &mut Profile,
         merge: &Merge,
-        from: &CustomerId,
-        through: Option<&CustomerId>,
+        (from, through): (&CustomerId, Option<&CustomerId>),
+        is_distinct: bool,
     ) -> Result<(), Refusal> {
         if *from == merge.customer {
             return Err(Refusal::Unmergeable(Unmergeable::Itself));
@@ -414,6 +416,7 @@ impl<L: StateReader> Draft<'_, L> {
                 trust,
                 via: None,
                 is_alias,
+                is_distinct,
                 parent,
                 ended_at: Timestamp(0),
                 user_since: Timestamp(0),
@@ -474,6 +477,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::Unmergeable(Unmergeable::GivenUp));
         }
         let from = arrival.from.clone();
+        let is_distinct = arrival.is_distinct;
         self.trust = arrival.trust;
         let mut names = Names::of(self.reader(), &merge.tenant);
         let mut other = transfer.unpack(profile, &mut names)?;
@@ -495,6 +499,9 @@ impl<L: StateReader> Draft<'_, L> {
             let source_ids = Vec::from_iter(transfer.arrivals.iter().map(|arrival| &arrival.from).chain([&from]));
             let target_ids = Vec::from_iter(target.merges.joined().map(|arrival| &arrival.from).chain([&id.customer]));
             check_merge((&source_ids, source), (&target_ids, target), self.now()).map_err(Refusal::Unmergeable)?;
+            if !is_distinct {
+                check_keys(source, target).map_err(Refusal::Unmergeable)?;
+            }
 
             target.take_back_orders(source, hash);
             let ids = self.digests_of_ids(&id, &target.merges);

@@ -247,9 +247,28 @@ pub enum Refusal {
          the order's refunds would lower nothing; send the orderId in both or in neither"
     )]
     OrderOfOneCopy,
+    /// A line has an order or a larger value, and a page's call with the same id does not.
+    #[error(
+        "a line for this customer and a page's call have the same id, but the line has a larger value or another order, \
+         and a page cannot lower an imported record; the one that came first stays; if they are different records, \
+         import the line with \"distinct\": true"
+    )]
+    LowerCopyOfPage,
+    /// A line names no order, and the conversion with the same id has had to wait for a contact.
+    #[error(
+        "a line for this customer has no orderId, but it has the id of a message whose coupon or product has had to wait \
+         for a contact with the offer, so the conversion could count twice; import the line with the message's orderId"
+    )]
+    WaitingCopy,
+    /// A live call may repeat an imported record whose key has aged.
+    #[error(
+        "the timestamp is in the period of this customer's imported records whose ids have expired (historySeconds), so \
+         the call may repeat one of them; if it has not counted yet, import it as history with \"distinct\": true"
+    )]
+    BackdatedCall,
     /// A line with an id may repeat a record whose key has aged.
     #[error(
-        "a line for this customer has an id and may repeat a live call, but the ids of that time have expired \
+        "a line for this customer has an id and may repeat another record, but the ids of that time have expired \
          (historySeconds); leave out the lines that have counted already, and give the others \"distinct\": true"
     )]
     KeyExpired,

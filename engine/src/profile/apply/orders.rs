@@ -19,6 +19,7 @@ use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::facts::{
     Basis, Candidate, Claim, Fact, Message, Order, OrderFacts, Source, Unit, UnitState,
 };
+use crate::profile::ledger::record_keys::{KeyedCall, OrderRole};
 use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
@@ -223,25 +224,14 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(self.ignore_erased_order(id, respond));
         }
         self.check_order_is_own(id, profile, order)?;
-
-        let keyed = respond.keyed_call(self.now(), self.trust);
+        profile.check_order_is_open(order, respond.client_time.unwrap_or(self.now()))?;
         if order.is_mention {
-            let counts = |profile: &Profile| {
-                profile.order(order.hash).is_some_and(|stored| stored.claim_like(&respond.claim()).is_some())
-            };
-            let has_counted = counts(profile);
-            let candidate = Candidate::new(respond, order, Basis::Mention, self.trust);
-            self.record_candidate(id, profile, (order, order.hash), candidate);
-
-            // A mention that has to wait may never count, so it leaves its line alone.
-            let keyed = keyed.filter(|_| !has_counted && counts(profile));
-            self.withdraw_lines_of(profile, keyed.as_ref())?;
-            profile.interactions.get_or_insert_default().note_call(keyed);
-            return Ok(Responded::default());
+            return self.record_mention(id, profile, respond, order).map(|()| Responded::default());
         }
 
         let mut claim = Claim { origin: self.origin(), proposition: respond.proposition, ..respond.claim() };
 
+        let keyed = respond.keyed_call(self.now(), self.trust);
         let has_line = self.withdraw_lines_of(profile, keyed.as_ref())?;
 
         let mut answer = Responded::default();
@@ -272,6 +262,38 @@ impl<L: StateReader> Draft<'_, L> {
 
         self.log_outcomes(id, records, answer);
         Ok(answer)
+    }
+
+    /// Records that an order names the coupon or the product of an offer. That counts once the customer has had a contact with it.
+    fn record_mention(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        respond: &Respond,
+        order: &Order,
+    ) -> Result<(), Refusal> {
+        let claim = respond.claim();
+        let role_in = |stored: &OrderFacts| {
+            let waits = stored.candidates.iter().any(|known| known.claim.subject() == claim.subject());
+            stored.claim_like(&claim).map(|_| OrderRole::Report).or(waits.then_some(OrderRole::WaitingReport))
+        };
+
+        let before = profile.order(order.hash).unwrap_or_default();
+        self.record_candidate(
+            id,
+            profile,
+            (order, order.hash),
+            Candidate::new(respond, order, Basis::Mention, self.trust),
+        );
+        let after = profile.order(order.hash).unwrap_or_default();
+        let Some(role) = role_in(&after).filter(|role| role_in(&before) != Some(*role)) else { return Ok(()) };
+
+        // The conversion gets the time of its order, and an export looks for its key there.
+        let at = after.leading_report().map_or(self.now(), |report| report.at);
+        let keyed = respond.keyed_call(at, self.trust).map(|call| KeyedCall { role, ..call });
+        self.withdraw_lines_of(profile, keyed.as_ref())?;
+        profile.interactions.get_or_insert_default().note_call(keyed);
+        Ok(())
     }
 
     /// See [`InteractionHistory::check_erased_order`].

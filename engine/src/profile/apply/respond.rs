@@ -45,6 +45,10 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let mut profile = self.open_active(&id)?;
+        if let Some((key, at)) = respond.record_key.zip(respond.client_time).filter(|_| respond.opt_out.is_none()) {
+            profile.check_backdated_call(key, respond.order.as_deref(), at, self.now())?;
+        }
+
         let is_unknown =
             |named: &PropositionFact| profile.offer_facts().proposition(respond.offer, named.id()).is_none();
         let brought = respond.named_proposition(self.now()).filter(is_unknown);

@@ -42,6 +42,8 @@ pub enum MergeStep {
         from: CustomerId,
         /// The alias of the target that the call has named, if any.
         through: Option<CustomerId>,
+        /// True if the caller says that the two profiles have no record in common whose key has aged.
+        is_distinct: bool,
     },
     /// At the source: refuse all further calls until the merge ends.
     Seal {

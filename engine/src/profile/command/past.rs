@@ -172,10 +172,8 @@ pub struct PastRecord {
     pub summarized_period: Option<Span>,
     /// The key by which a live call or another line is the same record; `None` for a line without an id.
     pub identity: Option<Identity>,
-    /// True if the sender says that the line repeats no record whose key has aged.
+    /// True if the sender says that the line repeats none of the records for which it would be refused.
     pub is_distinct: bool,
-    /// True if the record is older than the tenant's history.
-    pub(crate) is_aged: bool,
 }
 
 /// The entry that a past record adds to its profile's history.
@@ -321,7 +319,6 @@ impl PastRecord {
             summarized_period: None,
             identity: None,
             is_distinct: false,
-            is_aged: now.now.since_ms(at) >= catalog.quotas().history_ms(),
             feeds,
             order,
             claim,

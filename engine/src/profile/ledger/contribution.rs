@@ -63,6 +63,12 @@ pub enum OrderError {
          send it with the id of the customer that this id was merged into"
     )]
     TooManyMoved,
+    /// Metrics or caps count the order without its facts, so a report may repeat it, and a refund would lower nothing.
+    #[error(
+        "names an order that has expired (historySeconds) or is in an imported summary, and whose counts are final; \
+         give a new order another id, and see \"Expired orders\" in the reference of history for a late refund"
+    )]
+    Expired,
 }
 
 /// The counts of one order.

@@ -1,4 +1,4 @@
-//! The orders whose facts have expired, and whose counts stay. No import or merge may count them again (docs/adr/0083).
+//! The orders whose facts have expired, and whose counts stay. No call, import or merge may count them again (docs/adr/0083).
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -109,8 +109,13 @@ impl ExpiredOrders {
 
     /// Returns true if the order may be in the set. O(log orders).
     pub(crate) fn may_have(&self, order: OrderMark) -> bool {
+        self.may_have_dated(OrderMark { at: order.at.plus_ms(-LATE_REPORT_MS), ..order })
+    }
+
+    /// Like [`ExpiredOrders::may_have`], but takes no later order for one of those whose hashes had no room.
+    pub(crate) fn may_have_dated(&self, order: OrderMark) -> bool {
         self.listed().binary_search_by_key(&order.hash, |known| known.hash).is_ok()
-            || self.last_unlisted().is_some_and(|last| order.at.since_ms(last) <= LATE_REPORT_MS)
+            || self.last_unlisted().is_some_and(|last| order.at <= last)
     }
 
     /// Returns true if an order may be in both sets. O(orders · log).

@@ -1,5 +1,6 @@
 //! The storage of a profile's facts. No other module knows their layout.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bincode::de::Decoder;
@@ -120,10 +121,18 @@ impl FactSet {
         if self.due().is_none_or(|due| now < due) {
             return Vec::new();
         }
+        self.take_if(|order| order.until <= now)
+    }
 
-        let (remaining, expired): (Vec<_>, Vec<_>) = self.packed().iter().cloned().partition(|order| now < order.until);
+    /// Removes the orders with these `hashes`, and returns them. O(1) if there are no hashes.
+    pub(crate) fn take(&mut self, hashes: &BTreeSet<u64>) -> Vec<OrderFacts> {
+        if hashes.is_empty() { Vec::new() } else { self.take_if(|order| hashes.contains(&order.hash)) }
+    }
+
+    fn take_if(&mut self, is_taken: impl Fn(&Packed) -> bool) -> Vec<OrderFacts> {
+        let (taken, remaining): (Vec<_>, Vec<_>) = self.packed().iter().cloned().partition(is_taken);
         *self = FactSet::new(remaining);
-        expired.iter().filter_map(Packed::unpack).collect()
+        taken.iter().filter_map(Packed::unpack).collect()
     }
 
     /// Returns the number of orders.

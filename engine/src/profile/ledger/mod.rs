@@ -10,6 +10,7 @@ pub(crate) mod attribution;
 pub mod contribution;
 mod counted_elsewhere;
 pub mod event_log;
+pub mod expired_keys;
 pub mod expired_orders;
 pub mod fact_set;
 pub mod facts;

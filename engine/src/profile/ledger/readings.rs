@@ -276,6 +276,13 @@ impl Readings {
         forgetful.any(|known| !known.is_of(export) || position.is_none_or(|position| known.has(&position.own_line())))
     }
 
+    /// Returns the exporter of the readings whose receipts were dropped for lack of room; `None` unless they have exactly one.
+    pub(crate) fn forgotten_exporter(&self) -> Option<u16> {
+        let mut exporters = self.0.iter().filter(|known| known.forgotten_until.is_some()).map(|known| known.exporter);
+        let first = exporters.next()?;
+        exporters.all(|exporter| exporter == first).then_some(first)
+    }
+
     /// Returns true if the receipts of some reading were dropped for lack of room.
     pub(crate) fn have_forgotten(&self) -> bool {
         self.0.iter().any(|known| known.forgotten_until.is_some())

@@ -10,6 +10,8 @@ use crate::codec;
 use crate::collections::SortDyn;
 use crate::keys::{CapKey, Micros, OfferKey};
 use crate::profile::command::past::Total;
+use crate::profile::ledger::expired_keys::{KeyedPeriod, Route};
+use crate::profile::ledger::facts::Fact;
 use crate::profile::ledger::readings::{Export, Readings};
 use crate::profile::ledger::record_keys::{KeyedLine, MetricVersion, RecordKey};
 use crate::profile::packed::derived::Derived;
@@ -36,6 +38,15 @@ pub(crate) struct Receipt {
     pub(crate) settled: Vec<MetricVersion>,
     /// `None` once the import is older than the tenant's history.
     pub(crate) effects: Option<Effects>,
+    /// What remains of the key in `effects`, for the line of a file that counts.
+    pub(crate) old_key: Option<FileKey>,
+}
+
+/// The key of a line that no export has written. Two lines with one `id` have different digests if only one has an `orderId`.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct FileKey {
+    pub(crate) key: RecordKey,
+    pub(crate) has_order: bool,
 }
 
 /// The changes that an imported record has made to its profile.
@@ -144,7 +155,7 @@ impl Batch {
             caps: Vec::new(),
             feeds: Vec::new(),
         };
-        Receipt { content: None, settled: Vec::new(), effects: Some(effects) }
+        Receipt { content: None, settled: Vec::new(), effects: Some(effects), old_key: None }
     }
 
     /// Returns an empty batch and an impression from which `digest` and `receipt` follow exactly; `None` if there is none.
@@ -180,6 +191,11 @@ impl Receipt {
         self.effects.as_ref()?.key
     }
 
+    /// Returns the key under which the table lists this receipt.
+    fn listed_key(&self) -> Option<RecordKey> {
+        self.key().map(|line| line.identity.key).or(self.old_key.map(|old| old.key))
+    }
+
     /// Returns true if another copy of the record counts in place of this line.
     pub(crate) fn is_outranked(&self) -> bool {
         self.key().is_some_and(|line| line.is_outranked)
@@ -189,6 +205,31 @@ impl Receipt {
     pub(crate) fn has_fed(&self, feed: &Feed) -> bool {
         let mut open = self.effects.iter().flat_map(|effects| &effects.feeds);
         self.settled.contains(&feed.version()) || open.any(|known| known.version() == feed.version())
+    }
+}
+
+impl Effects {
+    /// Returns false for an outranked line that fills no metric.
+    pub(crate) fn counts(&self) -> bool {
+        self.key.is_none_or(|line| !line.is_outranked) || !self.feeds.is_empty()
+    }
+
+    /// Returns the hash of the order without an id that stores a line with a key and no `orderId`.
+    pub(crate) fn own_order(&self) -> Option<u64> {
+        let Stored::Order(hash) = self.stored else { return None };
+        self.key.filter(|line| !line.role.has_order()).map(|_| hash)
+    }
+
+    /// Returns the key of a file's line that counts somewhere.
+    pub(crate) fn file_key(&self) -> Option<FileKey> {
+        let line = self.key.filter(|_| self.export.is_none() && self.counts())?;
+        Some(FileKey { key: line.identity.key, has_order: line.role.has_order() })
+    }
+
+    /// Returns the period of the line; `None` unless it has a key and counts somewhere.
+    pub(crate) fn keyed_period(&self) -> Option<KeyedPeriod> {
+        let line = self.key.filter(|_| self.counts())?;
+        Some(KeyedPeriod::of_record(Route::of_line(self.export, line.identity), line.role, self.at))
     }
 }
 
@@ -241,6 +282,11 @@ impl Receipts {
         self.all_of(digest).next().or_else(|| self.batches().iter().find_map(|batch| batch.find(digest, at)))
     }
 
+    /// Returns the export that has brought an imported fact of an order; `None` if a file has, or if its receipt is old.
+    pub(crate) fn export_of(&self, line: &Fact) -> Option<Export> {
+        self.get(line.message.variant, line.at)?.effects?.export
+    }
+
     /// Returns the receipts with this digest that are in no batch.
     fn all_of(&self, digest: u64) -> impl Iterator<Item = Receipt> {
         self.0.iter().flat_map(move |table| {
@@ -261,6 +307,25 @@ impl Receipts {
         self.0
             .iter()
             .flat_map(|table| table.index.iter().filter_map(|(digest, range)| Some((*digest, table.read(range)?))))
+    }
+
+    /// Returns true if `other` has the record of one of these lines, and can no longer undo it. O(receipts of `other` · log).
+    pub(crate) fn share_old_line(&self, other: &Receipts) -> bool {
+        let is_shared = |(digest, receipt): (u64, Receipt)| {
+            self.all_of(digest).next().is_some()
+                || receipt.old_key.is_some_and(|old| self.copies_of(old).next().is_some())
+        };
+        let mut old = other.indexed().filter(|(_, receipt)| receipt.effects.is_none() && receipt.content.is_some());
+        !self.is_empty() && old.any(is_shared)
+    }
+
+    /// Returns the receipts of the lines of files that have the id of `line`, and have an `orderId` only if it has none.
+    pub(crate) fn copies_of(&self, line: FileKey) -> impl Iterator<Item = Receipt> {
+        let copy = FileKey { has_order: !line.has_order, ..line };
+        let receipts = self.with_key(line.key).map(|(_, receipt)| receipt);
+        receipts.filter(move |receipt| {
+            receipt.old_key.or(receipt.effects.as_ref().and_then(Effects::file_key)) == Some(copy)
+        })
     }
 
     /// Returns the distinct keys of the lines, sorted.
@@ -305,7 +370,7 @@ impl Receipts {
             return batch.impressions.insert(seen.imported());
         }
 
-        if let Some(entry) = receipt.key().map(|line| (line.identity.key, digest)) {
+        if let Some(entry) = receipt.listed_key().map(|key| (key, digest)) {
             table.keys.insert(table.keys.partition_point(|known| *known < entry), entry);
         }
 
@@ -382,8 +447,7 @@ impl Receipts {
         let table = self.table_mut();
         let (_, gone) = table.index.remove(table.place_of(digest)?);
         table.bytes.drain(gone.start as usize..gone.end as usize);
-        if let Some(place) = receipt.key().and_then(|line| table.keys.binary_search(&(line.identity.key, digest)).ok())
-        {
+        if let Some(place) = receipt.listed_key().and_then(|key| table.keys.binary_search(&(key, digest)).ok()) {
             table.keys.remove(place);
         }
 

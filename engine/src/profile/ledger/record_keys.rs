@@ -16,7 +16,8 @@ use crate::keys::{MetricKey, Micros, OfferKey, OutcomeKey};
 use crate::model::settings::currency::Amount;
 use crate::profile::command::trust::Trust;
 use crate::profile::ledger::event_log::EventBody;
-use crate::profile::ledger::facts::{Claim, Order, RefundId};
+use crate::profile::ledger::expired_keys::{KeyedPeriod, Route};
+use crate::profile::ledger::facts::{Basis, Claim, Fact, Order, OrderFacts, RefundId};
 use crate::profile::packed::timed_log::{Timed, TimedLog};
 use crate::profile::state::InteractionHistory;
 use crate::profile::state::metrics::Feed;
@@ -45,6 +46,8 @@ pub struct Identity {
     pub key: RecordKey,
     /// True if the id is an idempotency key, which a later call may use again. The `id` of a line names one record for good.
     pub is_of_call: bool,
+    /// True if a page has made that call, and has reported anything but an impression.
+    pub is_of_page: bool,
 }
 
 /// A short hash of a stored record, by which an export finds its key among those of the same time.
@@ -59,6 +62,8 @@ pub(crate) type MetricVersion = (MetricKey, u32);
 pub(crate) enum OrderRole {
     None,
     Report,
+    /// A conversion that had to wait for a contact with its offer when it arrived. It may count later, or never.
+    WaitingReport,
     /// An event whose order has the record's own id, as a tracking SDK's purchase without an `order_id` does.
     ReportUnderOwnId,
     /// A refund, with a hash of its `refundId` or of the key that stands for it.
@@ -72,8 +77,6 @@ pub(crate) enum Caller {
     Server,
     /// A page, with the value that it has reported.
     Page(Option<Amount>),
-    /// The record is a line of an export whose receipts were dropped for lack of room.
-    Exporter,
 }
 
 /// A live call that came with an id. An impression takes 11 bytes if no metric counts it.
@@ -87,6 +90,8 @@ pub(crate) struct KeyedCall {
     pub(crate) mark: Mark,
     pub(crate) role: OrderRole,
     pub(crate) caller: Caller,
+    /// True if the record is a line of an export whose receipts were dropped for lack of room.
+    pub(crate) is_exported: bool,
     /// The metrics that have counted the call.
     pub(crate) metrics: Vec<MetricVersion>,
 }
@@ -98,21 +103,10 @@ pub(crate) struct KeyedLine {
     pub(crate) mark: Mark,
     pub(crate) role: OrderRole,
     pub(crate) amount: Option<Amount>,
-    /// True if the record was older than the history at its import, and its sender has not called it distinct.
-    pub(crate) may_repeat_aged: bool,
+    /// True if its sender has said that the line repeats none of the records for which it would be refused.
+    pub(crate) is_distinct: bool,
     /// True if another copy of the record counts in its place. The line then counts only in the metrics that lack that copy.
     pub(crate) is_outranked: bool,
-}
-
-/// The periods of the records that still count, although their keys have aged.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
-pub struct ExpiredKeys {
-    /// The period of the live calls without an order.
-    pub(crate) calls: Option<Span>,
-    /// The period of the lines without an order that no export has written. Their receipts still recognize a repeat of the file.
-    pub(crate) lines: Option<Span>,
-    /// The period of the calls with an order, and of the lines and summaries of exports.
-    pub(crate) others: Option<Span>,
 }
 
 impl RecordKey {
@@ -168,7 +162,7 @@ impl Mark {
     }
 
     /// Returns the mark of a report or a refund of the order with this `hash`. An event has no `claim`.
-    pub fn of_fact(hash: u64, claim: Option<Claim>, refund: Option<&RefundId>) -> Self {
+    pub(crate) fn of_fact(hash: u64, claim: Option<Claim>, refund: Option<&RefundId>) -> Self {
         Mark::new(&(hash, claim.map(|claim| (claim.outcome, claim.shown.offer)), refund))
     }
 
@@ -189,11 +183,6 @@ fn period_of(at: Timestamp) -> Span {
     Span { from, until: from.plus_ms(STEP_MS) }
 }
 
-/// Returns the shortest period that contains `known` and `more`.
-fn extend(known: Option<Span>, more: Option<Span>) -> Option<Span> {
-    known.into_iter().chain(more).reduce(|one, other| one.with(&other))
-}
-
 impl OrderRole {
     /// Returns the role of a call or a line with this `key`. A line without an `orderId` can be stored as an order without an id.
     pub(crate) fn of(key: RecordKey, order: Option<&Order>) -> Self {
@@ -209,13 +198,19 @@ impl OrderRole {
         self != OrderRole::None
     }
 
+    /// Returns true if the sender has named the order, so that its hash identifies the record even without the key.
+    pub(crate) fn has_order_id(self) -> bool {
+        self.has_order() && self != OrderRole::ReportUnderOwnId
+    }
+
     /// Returns true if only the key can show that two records with these roles are one. Otherwise their order tells.
     pub(crate) fn needs_key_to_match(self, other: OrderRole) -> bool {
         match (self, other) {
             (OrderRole::None, _) | (_, OrderRole::None) => true,
             (OrderRole::Refund(one), OrderRole::Refund(two)) => one != two,
             (OrderRole::Refund(_), _) | (_, OrderRole::Refund(_)) => false,
-            (OrderRole::Report | OrderRole::ReportUnderOwnId, _) => self != other,
+            (OrderRole::ReportUnderOwnId, _) | (_, OrderRole::ReportUnderOwnId) => self != other,
+            (OrderRole::Report | OrderRole::WaitingReport, _) => false,
         }
     }
 }
@@ -235,12 +230,26 @@ impl KeyedCall {
         feeds: impl IntoIterator<Item = &'a Feed>,
     ) -> Self {
         let metrics = feeds.into_iter().map(Feed::version).collect();
-        KeyedCall { key, at, until: Timestamp::FOREVER, mark, role: OrderRole::None, caller: Caller::Server, metrics }
+        KeyedCall {
+            key,
+            at,
+            until: Timestamp::FOREVER,
+            mark,
+            role: OrderRole::None,
+            caller: Caller::Server,
+            is_exported: false,
+            metrics,
+        }
     }
 
-    /// Returns true if this profile has had the call itself, and if no order identifies it.
-    pub(crate) fn is_own_without_order(&self) -> bool {
-        !self.role.has_order() && self.caller != Caller::Exporter
+    pub(crate) fn identity(&self) -> Identity {
+        Identity { key: self.key, is_of_call: true, is_of_page: matches!(self.caller, Caller::Page(_)) }
+    }
+
+    /// Returns the period of the call. `exporter` is the exporter of the lines whose receipts the profile has dropped.
+    fn period(&self, exporter: Option<u16>) -> KeyedPeriod {
+        let route = if self.is_exported { Route::Export(exporter) } else { Route::Call };
+        KeyedPeriod { route, has_order: self.role.has_order_id(), span: period_of(self.at) }
     }
 }
 
@@ -259,7 +268,7 @@ impl Encode for KeyedCall {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let has_details = self.role.has_order() || !self.metrics.is_empty() || matches!(self.caller, Caller::Page(_));
         let details_flag = if has_details { HAS_DETAILS } else { 0 };
-        let export_flag = if self.caller == Caller::Exporter { IS_EXPORTED } else { 0 };
+        let export_flag = if self.is_exported { IS_EXPORTED } else { 0 };
         let [_, head @ ..] = (details_flag | export_flag | step_of(self.at)).to_be_bytes();
         (head, self.key, self.mark).encode(encoder)?;
 
@@ -277,14 +286,14 @@ impl<C> Decode<C> for KeyedCall {
         let ([high, middle, low], key, mark) = Decode::decode(decoder)?;
         let head = u32::from_be_bytes([0, high, middle, low]);
         let at = Timestamp((i64::from(head) & STEP_MAX) << STEP_BITS);
+        let is_exported = head & IS_EXPORTED != 0;
         if head & HAS_DETAILS == 0 {
-            let caller = if head & IS_EXPORTED == 0 { Caller::Server } else { Caller::Exporter };
-            return Ok(KeyedCall { caller, ..KeyedCall::new(key, at, mark, []) });
+            return Ok(KeyedCall { is_exported, ..KeyedCall::new(key, at, mark, []) });
         }
 
         let (steps, role, caller, metrics): (Option<u32>, _, _, _) = Decode::decode(decoder)?;
         let until = steps.map_or(Timestamp::FOREVER, |steps| at.plus_ms(i64::from(steps) << STEP_BITS));
-        Ok(KeyedCall { key, at, until, mark, role, caller, metrics })
+        Ok(KeyedCall { key, at, until, mark, role, caller, is_exported, metrics })
     }
 }
 bincode::impl_borrow_decode!(KeyedCall);
@@ -292,40 +301,6 @@ bincode::impl_borrow_decode!(KeyedCall);
 /// The keys of a profile's live calls, in the order of their arrival.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct CallKeys(pub(crate) TimedLog<KeyedCall>);
-
-impl ExpiredKeys {
-    /// Adds the periods of `other`.
-    pub(crate) fn take_in(&mut self, other: &ExpiredKeys) {
-        self.calls = extend(self.calls, other.calls);
-        self.lines = extend(self.lines, other.lines);
-        self.others = extend(self.others, other.others);
-    }
-
-    /// Adds the period of the records in an imported summary.
-    pub(crate) fn add_summary(&mut self, period: Span) {
-        self.others = extend(self.others, Some(period));
-    }
-
-    /// Adds a line without an order.
-    pub(crate) fn add_line(&mut self, at: Timestamp, is_exported: bool) {
-        let period = if is_exported { &mut self.others } else { &mut self.lines };
-        *period = extend(*period, Some(period_of(at)));
-    }
-
-    fn add_call(&mut self, call: &KeyedCall) {
-        let period = if call.is_own_without_order() { &mut self.calls } else { &mut self.others };
-        *period = extend(*period, Some(period_of(call.at)));
-    }
-
-    fn all(&self) -> Option<Span> {
-        extend(extend(self.calls, self.lines), self.others)
-    }
-}
-
-/// Returns the times at which another system may have stamped the records of `period`.
-pub(crate) fn around(period: Span) -> Span {
-    Span { from: period.from.plus_ms(-SAME_CALL_MS), until: period.until.plus_ms(SAME_CALL_MS) }
-}
 
 impl InteractionHistory {
     pub(crate) fn note_call(&mut self, call: Option<KeyedCall>) {
@@ -335,8 +310,27 @@ impl InteractionHistory {
     /// Drops the keys that are due or at least `age_ms` old, and notes the period of those that still count. O(1) if there are none.
     pub(crate) fn trim_call_keys(&mut self, now: Timestamp, age_ms: i64) {
         for call in self.call_keys.0.trim(now, age_ms).iter().filter(|call| now < call.until()) {
-            self.expired_keys.get_or_insert_default().add_call(call);
+            let period = call.period(self.receipts.readings().forgotten_exporter());
+            self.expired_keys.get_or_insert_default().add(period);
         }
+    }
+
+    /// Returns the periods of the records that still count, although their keys have aged.
+    pub(crate) fn expired_periods(&self) -> impl Iterator<Item = KeyedPeriod> {
+        self.expired_keys.iter().flat_map(|expired| expired.iter())
+    }
+
+    /// Returns true if `period` may have a record in common with those whose keys have aged. O(1).
+    pub(crate) fn may_repeat_expired(&self, period: KeyedPeriod) -> bool {
+        self.expired_periods().any(|expired| expired.may_repeat(&period))
+    }
+
+    /// Returns the periods of all records that count and have come with an id. O(keys).
+    pub(crate) fn keyed_periods(&self) -> impl Iterator<Item = KeyedPeriod> {
+        let exporter = self.receipts.readings().forgotten_exporter();
+        let calls = self.call_keys.0.iter().map(move |call| call.period(exporter));
+        let lines = self.receipts.indexed().filter_map(|(_, receipt)| receipt.effects?.keyed_period());
+        self.expired_periods().chain(calls).chain(lines)
     }
 
     /// Returns the keys for an export of the profile. O(keys · log).
@@ -344,13 +338,12 @@ impl InteractionHistory {
         let mut by_record = BTreeMap::<_, VecDeque<Identity>>::new();
         let lines = self.receipts.keyed_lines().filter(|(_, line)| !line.is_outranked);
         let lines = lines.map(|(at, line)| (at, line.mark, line.identity));
-        let calls =
-            self.call_keys.0.iter().map(|call| (call.at, call.mark, Identity { key: call.key, is_of_call: true }));
+        let calls = self.call_keys.0.iter().map(|call| (call.at, call.mark, call.identity()));
 
         for (at, mark, identity) in calls.chain(lines) {
             by_record.entry((period_of(at).from, mark)).or_default().push_back(identity);
         }
-        ExportKeys { by_record, expired: self.expired_keys.as_ref().and_then(|expired| expired.all()) }
+        ExportKeys { by_record, expired: Vec::from_iter(self.expired_periods().map(|period| period.span)) }
     }
 }
 
@@ -359,7 +352,8 @@ impl InteractionHistory {
 pub struct ExportKeys {
     /// The keys, by the start of their step and the mark of their record.
     by_record: BTreeMap<(Timestamp, Mark), VecDeque<Identity>>,
-    expired: Option<Span>,
+    /// The periods of the keys that have aged.
+    expired: Vec<Span>,
 }
 
 impl ExportKeys {
@@ -368,10 +362,18 @@ impl ExportKeys {
         self.by_record.get_mut(&(period_of(at).from, mark))?.pop_front()
     }
 
+    /// Like [`ExportKeys::take`], for a `fact` of `order`. A conversion that has waited can have its key at the time of another fact.
+    pub fn take_of_fact(&mut self, order: &OrderFacts, fact: &Fact) -> Option<Identity> {
+        let mark = Mark::of_fact(order.hash, fact.claim, fact.message.refund.as_ref());
+        let others = order.facts.iter().filter(|_| fact.claim.is_some_and(|claim| claim.basis != Basis::Named));
+        std::iter::once(fact).chain(others).find_map(|known| self.take(known.at, mark))
+    }
+
     /// Returns the period of the records with a key that only summaries count. The profile has all records from `since` on.
     pub fn expired(&self, since: Timestamp) -> Option<Span> {
         let unused = self.by_record.iter().filter(|((start, _), keys)| *start < since && !keys.is_empty());
-        unused.fold(self.expired, |period, ((start, _), _)| extend(period, Some(period_of(*start))))
+        let steps = unused.map(|((start, _), _)| Span { from: *start, until: start.plus_ms(STEP_MS).min(since) });
+        steps.chain(self.expired.iter().copied()).reduce(|one, other| one.with(&other))
     }
 }
 

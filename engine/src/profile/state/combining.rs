@@ -111,8 +111,8 @@ impl InteractionHistory {
         let uplift = self.experiments.take_in(other.experiments);
         self.events.take_in(&other.events);
         self.call_keys.0.take_in(&other.call_keys.0);
-        if let Some(expired) = other.expired_keys {
-            self.expired_keys.get_or_insert_default().take_in(&expired);
+        for period in other.expired_keys.iter().flat_map(|expired| expired.iter()) {
+            self.expired_keys.get_or_insert_default().add(period);
         }
         Ok(uplift)
     }

@@ -10,6 +10,7 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::command::{Counted, DecisionId, TakeAccount};
 use crate::profile::ledger::contribution::contribution;
 use crate::profile::ledger::expired_orders::{ExpiredOrders, OrderMark};
+use crate::profile::ledger::facts::OrderFacts;
 use crate::profile::ledger::facts::{Unit, UnitState};
 use crate::profile::ledger::offer_facts::{OutcomeFact, PropositionId};
 use crate::profile::packed::fact_list::Marks;
@@ -184,15 +185,21 @@ impl Profile {
 }
 
 impl InteractionHistory {
-    /// Drops the expired orders. What they have counted stays counted, and no refund can lower it any more.
+    /// Drops the expired orders. A line that is stored as an order without an id loses its key at the same time.
     fn lapse_orders(&mut self, now: Timestamp) {
         let expired = self.orders.take_expired(now);
-        if expired.is_empty() {
-            return;
-        }
+        self.settle_orders(&expired, now);
 
+        let lines = BTreeSet::from_iter(expired.iter().filter(|order| order.id.is_empty()).map(|order| order.hash));
+        if !lines.is_empty() {
+            self.expire_receipts(now, |effects| effects.own_order().is_some_and(|hash| lines.contains(&hash)));
+        }
+    }
+
+    /// Notes that the facts of these orders are gone. What they have counted stays counted, and no refund can lower it any more.
+    pub(crate) fn settle_orders(&mut self, expired: &[OrderFacts], now: Timestamp) {
         let mut counted = Vec::new();
-        for order in &expired {
+        for order in expired {
             let metrics = contribution(order).metrics;
             let is_in_metric = metrics.iter().any(|(feed, at)| feed.window.still_counts(*at, now));
             let is_in_cap = order.units.iter().any(|unit| unit.counts_in_profile(now));

@@ -167,6 +167,8 @@ pub struct Arrival {
     pub via: Option<MergeId>,
     /// True if the source is a customer's id whose link has not been ended. Such a record does not expire.
     pub is_alias: bool,
+    /// True if the caller has said that the two profiles have no record in common whose key has aged.
+    pub is_distinct: bool,
     /// The merge of the alias that the source was merged into. If that alias ends, this link ends with it.
     pub parent: Option<MergeId>,
     /// The time at which the alias ended; 0 if it has not. The record stays for a day more, for a retry of that call.

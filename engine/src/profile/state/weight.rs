@@ -12,9 +12,9 @@ use crate::limits::{
     SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WORD_BYTES, WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::Counted;
+use crate::profile::ledger::expired_keys::ExpiredKeys;
 use crate::profile::ledger::expired_orders::ExpiredOrders;
 use crate::profile::ledger::offer_facts::{OutcomeFact, PropositionFact};
-use crate::profile::ledger::record_keys::ExpiredKeys;
 use crate::profile::packed::values::{PackedValue, Values};
 use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::given_opt_outs::GivenOptOut;
@@ -48,7 +48,7 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + CODE_HOLDS_PER_PROFILE * size_of::<CodeHold>()
     + WRITE_TIMES_PER_PROFILE * size_of::<WriteTime>()
     + ExpiredOrders::BYTES_MAX
-    + size_of::<ExpiredKeys>()
+    + ExpiredKeys::BYTES_MAX
     + KEYED_BYTES_PER_PROFILE as usize
     + EXPERIMENT_BYTES_MAX
     + MERGE_BYTES_MAX;
@@ -180,7 +180,7 @@ impl InteractionHistory {
             + self.bucketing_ids.iter().map(|known| size_of_val(known) + known.id.0.len()).sum::<usize>()
             + self.keyed.bytes() as usize
             + self.expired_orders.weight()
-            + self.expired_keys.as_deref().map_or(0, size_of_val)
+            + self.expired_keys.as_deref().map_or(0, ExpiredKeys::weight)
             + self.experiments.weight()
             + self.merges.weight()
     }

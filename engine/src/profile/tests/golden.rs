@@ -517,11 +517,11 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let bob = CustomerId::new("bob");
     let merge = |step| Merge { tenant: TenantId::new("acme"), customer: ann.clone(), merge: MergeId(7), step };
     let merge = |step| ShardOp::Merge(Box::new(merge(step)));
-    let expect = MergeStep::Expect { from: bob.clone(), through: None };
+    let expect = MergeStep::Expect { from: bob.clone(), through: None, is_distinct: false };
     let seal = MergeStep::Seal { into: bob };
     let sharing = Sharing { given_to: vec![CustomerId::new("cy")], inherited_from: None };
     let steps: [(MergeStep, &[u8]); 17] = [
-        (expect.clone(), b"\0\x03bob\0"),
+        (expect.clone(), b"\0\x03bob\0\0"),
         (seal.clone(), b"\x01\x03bob"),
         (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
         (MergeStep::Leave, b"\x03"),
@@ -545,7 +545,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         assert_eq!(decode::<ShardOp>("merge", &bytes).unwrap(), merge(step));
     }
     let kept: [(&[MergeStep], &[u8]); 4] = [
-        (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0\0\0\x01\0\0\0\0\0"),
+        (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0\0\0\x01\0\0\0\0\0\0"),
         (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0\0\0\0\0\0"),
         (
             &[seal.clone(), MergeStep::Leave],

@@ -56,6 +56,7 @@ fn full_merges_weigh_at_least_their_size() {
             trust: Default::default(),
             via: None,
             is_alias: true,
+            is_distinct: false,
             parent: None,
             ended_at: Timestamp(0),
             user_since: Timestamp(0),

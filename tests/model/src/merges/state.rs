@@ -218,7 +218,7 @@ impl Merges {
             Step::Begin => {
                 let (from, into) = self.bounds.merges[state.begun];
                 state.begun += 1;
-                let step = MergeStep::Expect { from: id(from).customer, through: None };
+                let step = MergeStep::Expect { from: id(from).customer, through: None, is_distinct: false };
                 let expect = merge(into, MergeId(state.begun as u64), step);
                 run(&mut state.shards[into], ShardOp::Merge(Box::new(expect)));
             }
@@ -284,7 +284,11 @@ impl Merges {
             let from = id(self.bounds.merges[of.0 as usize - 1].0).customer;
             run(
                 &mut state.shards[here],
-                ShardOp::Merge(Box::new(merge(here, of, MergeStep::Expect { from, through: None }))),
+                ShardOp::Merge(Box::new(merge(
+                    here,
+                    of,
+                    MergeStep::Expect { from, through: None, is_distinct: false },
+                ))),
             );
         }
         let outcome = run(&mut state.shards[here], ShardOp::Merge(Box::new(mail.clone())));

@@ -62,6 +62,8 @@ pub(super) struct Planned {
 /// An id that the exporter has merged into a customer.
 struct Alias {
     line: usize,
+    /// The `distinct` of the line, which applies to the merge.
+    is_distinct: bool,
     id: CustomerId,
     customer: CustomerId,
     merged_at: Timestamp,
@@ -182,7 +184,7 @@ impl Alias {
     /// Merges the id into its customer, unless this tenant knows something later about either. Returns true if it did.
     async fn merge(&self, ctx: &RequestContext) -> Result<bool, Problem> {
         let handle = ctx.handle();
-        let call = Call::until(ctx.deadline);
+        let call = Call { is_distinct: self.is_distinct, ..Call::until(ctx.deadline) };
         for id in [&self.id, &self.customer] {
             if handle.predates_erasure(ctx.tenant(), id, self.merged_at, call).await? {
                 return Ok(false);
@@ -542,8 +544,13 @@ impl<'a> Planner<'a> {
         record.is_distinct = line.distinct;
         record.exempt(&exemptions, self.now.now);
 
-        let alias =
-            |into: Customer| Alias { line: number, id: customer.clone(), customer: CustomerId(into.0), merged_at: at };
+        let alias = |into: Customer| Alias {
+            line: number,
+            is_distinct: line.distinct,
+            id: customer.clone(),
+            customer: CustomerId(into.0),
+            merged_at: at,
+        };
         self.planned.aliases.extend(line.merged_into.map(alias));
         self.push(customer, record);
         Some(())

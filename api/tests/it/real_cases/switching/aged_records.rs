@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::repeats::{DAY, order_counts, spent};
 use super::{Call, Step, export, open};
 use crate::real_cases::Shop;
+use crate::real_cases::refunds::with;
 
 pub(super) const HISTORY_DAYS: u32 = 400;
 
@@ -159,14 +160,14 @@ async fn a_later_export_is_refused_once_the_records_of_an_earlier_one_can_no_lon
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_line_of_an_expired_order_adds_nothing_although_a_refund_waits_for_that_order() {
+async fn the_line_of_an_expired_order_adds_nothing_although_a_later_event_has_named_that_order() {
     let shop = open().await;
     let history = [
         json!({"customerId": "ann", "timestamp": "2026-05-01", "type": "Order Completed", "orderId": "10", "value": 80}),
     ];
     shop.import(json!({"history": history})).await;
     shop.node.clock.advance((HISTORY_DAYS + 1) * DAY);
-    Later::PartialRefund.send(&shop).await;
+    shop.report("events", json!({"customerId": "ann", "type": "shipped", "orderId": "10"})).await;
 
     shop.import(json!({"history": history})).await;
     assert_eq!(spent(&shop).await, 80);
@@ -248,8 +249,8 @@ async fn the_summary_of_another_tenant_adds_to_an_order_that_a_live_call_has_cha
 
     pass(&shops, 2 * DAY);
     order_counts(other).await;
-    let mut history = export(other).await;
-    history.iter_mut().for_each(|line| line["exportedBy"] = json!("a third cluster"));
+    let fields = json!({"exportedBy": "a third cluster", "distinct": true});
+    let history = Vec::from_iter(export(other).await.into_iter().map(|line| with(line, fields.clone())));
     new.import(json!({"history": history})).await;
     assert_eq!(spent(new).await, 82);
 }

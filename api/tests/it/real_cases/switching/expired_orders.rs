@@ -106,11 +106,31 @@ async fn an_imported_refund_is_refused_if_it_cannot_lower_its_order_any_more() {
         assert!(problem.contains("refunds the order \\\"10\\\""), "{problem}");
         assert_eq!(spent(shop).await, 80);
     }
+}
 
+#[tokio::test(start_paused = true)]
+async fn a_live_report_or_refund_of_an_order_that_counts_without_its_facts_is_refused() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
     send_order(old, "ann", 80).await;
-    let before = spent(old).await;
-    old.import(json!({"history": [refund]})).await;
-    assert_eq!(spent(old).await, before.as_i64().unwrap() - 30);
+    pass(&shops, (HISTORY_DAYS + 1) * DAY);
+    let expected = order_counts(old).await;
+    new.import(json!({"history": export(old).await})).await;
+
+    let call = json!({"customerId": "ann", "orderId": "10", "idempotencyKey": "again"});
+    let event = with(call.clone(), json!({"type": "Order Completed", "value": 80}));
+    let outcome = with(call, json!({"offerId": "bike", "outcome": "conversion", "conversionValue": 80}));
+    let refund = with(outcome.clone(), json!({"refundId": "r", "conversionValue": -30}));
+    for shop in &shops {
+        for (path, body) in [("events", &event), ("respond", &outcome), ("respond", &refund)] {
+            let problem = shop.refused("POST", path, body.clone()).await;
+            assert!(problem.contains("/orderId") && problem.contains("expired"), "{problem}");
+        }
+        assert_eq!(order_counts(shop).await, expected);
+
+        shop.post("events", with(event.clone(), json!({"orderId": "11"}))).await;
+        assert_eq!(spent(shop).await, 160);
+    }
 }
 
 #[tokio::test(start_paused = true)]

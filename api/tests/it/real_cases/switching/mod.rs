@@ -4,6 +4,7 @@
 //! An order is in the reports of the cluster that has heard of it first.
 
 mod aged_records;
+mod doubtful_ids;
 mod expired_orders;
 mod record_ids;
 mod repeats;

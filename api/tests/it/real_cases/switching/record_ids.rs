@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::aged_records::{HISTORY_DAYS, pass};
-use super::repeats::{DAY, open_site, send_from_page};
+use super::repeats::DAY;
 use super::{IDS, export};
 use crate::real_cases::Shop;
 use crate::real_cases::orders::send_order;
@@ -30,7 +30,7 @@ const KINDS: [Kind; 4] = [Kind::View, Kind::Click, Kind::Purchase, Kind::Message
 
 /// A record without an order. Its number gives it an id, and a digit of its own in the sum of the purchases.
 #[derive(Clone, Copy, Debug)]
-struct Record {
+pub(super) struct Record {
     number: u32,
     kind: Kind,
 }
@@ -44,7 +44,7 @@ impl Record {
         10_i64.pow(self.number)
     }
 
-    fn fields(self, customer: &str) -> Value {
+    pub(super) fn fields(self, customer: &str) -> Value {
         match self.kind {
             Kind::View => json!({"customerId": customer, "offerId": "bike", "outcome": "impression"}),
             Kind::Click => json!({"customerId": customer, "offerId": "kit", "outcome": "click"}),
@@ -54,11 +54,11 @@ impl Record {
         }
     }
 
-    fn line(self, customer: &str, time: &str) -> Value {
+    pub(super) fn line(self, customer: &str, time: &str) -> Value {
         with(self.fields(customer), json!({"id": self.id(), "timestamp": time}))
     }
 
-    async fn send(self, shop: &Shop, customer: &str) {
+    pub(super) async fn send(self, shop: &Shop, customer: &str) {
         let body = with(self.fields(customer), json!({"idempotencyKey": self.id()}));
         match self.kind {
             Kind::View | Kind::Click => shop.post("respond", body).await,
@@ -68,10 +68,10 @@ impl Record {
     }
 }
 
-const PURCHASE: Record = Record { number: 1, kind: Kind::Purchase };
-const VIEW: Record = Record { number: 2, kind: Kind::View };
+pub(super) const PURCHASE: Record = Record { number: 1, kind: Kind::Purchase };
+pub(super) const VIEW: Record = Record { number: 2, kind: Kind::View };
 
-async fn open() -> Shop {
+pub(super) async fn open() -> Shop {
     let shop = Shop::open().await;
     let offer = |id, event| json!({"id": id, "name": id, "status": "active", "caps": [{"scope": "profile", "limit": 99, "countOn": event}]});
     let metrics = [
@@ -84,12 +84,12 @@ async fn open() -> Shop {
     shop
 }
 
-fn now(shop: &Shop) -> String {
+pub(super) fn now(shop: &Shop) -> String {
     jiff::Timestamp::from_millisecond(shop.node.clock.wall().0).unwrap().to_string()
 }
 
 /// Returns Ann's views of the bike, her clicks, and the sum of her purchases.
-async fn counts(shop: &Shop) -> [i64; 3] {
+pub(super) async fn counts(shop: &Shop) -> [i64; 3] {
     let stored = shop.get("profiles/ann/export").await;
     let used = |offer| {
         let cap = stored["caps"].as_array().unwrap().iter().find(|cap| cap["offerId"] == offer);
@@ -213,23 +213,6 @@ async fn an_imported_order_never_gives_way_to_a_copy_without_its_order() {
     Record { kind: Kind::Message, ..PURCHASE }.send(&shop, "bob").await;
     assert!(shop.refused("POST", "import", history("bob")).await.contains("orderId"));
     assert_eq!(counts(&shop).await, [0, 0, 10]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_page_that_guesses_an_id_cannot_lower_its_line() {
-    for (is_line_first, total) in [(true, 10), (false, 10), (true, 0), (false, 0)] {
-        let shop = open().await;
-        let token = open_site(&shop).await;
-        let history = json!({"history": [PURCHASE.line("ann", "2026-06-01")]});
-        if is_line_first {
-            shop.import(history.clone()).await;
-        }
-
-        let message = json!({"type": "track", "event": "Order Completed", "userId": token, "messageId": "m1"});
-        send_from_page(&shop, with(message, json!({"properties": {"total": total}}))).await;
-        shop.import(history).await;
-        assert_eq!(counts(&shop).await, [0, 0, 10]);
-    }
 }
 
 #[tokio::test(start_paused = true)]

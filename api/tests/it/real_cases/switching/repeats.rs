@@ -235,7 +235,7 @@ async fn track_from_page(shop: &Shop, token: Value, properties: Value) {
     .await;
 }
 
-pub(super) async fn send_from_page(shop: &Shop, message: Value) {
+async fn send_from_page(shop: &Shop, message: Value) {
     let body = json!({"writeKey": "web", "batch": [message]});
     let request = Request::post("/v1/batch").header("Origin", "https://shop.example");
     let reply = shop.node.send(request.body(body.to_string().into()).unwrap()).await;

@@ -10,37 +10,40 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::merging::Unmergeable;
 use crate::profile::apply::past::Stale;
 use crate::profile::command::past::{PastEntry, PastRecord};
-use crate::profile::ledger::facts::{Claim, Fact, Message};
+use crate::profile::ledger::expired_keys::{KeyedPeriod, Route};
+use crate::profile::ledger::facts::{Claim, Fact, Message, Order};
 use crate::profile::ledger::readings::Export;
-use crate::profile::ledger::receipts::{Effects, Receipt, Stored};
+use crate::profile::ledger::receipts::{Effects, FileKey, Receipt, Stored};
 use crate::profile::ledger::record_keys::{
-    Caller, KeyedCall, KeyedLine, Mark, MetricVersion, OrderRole, RecordKey, SAME_CALL_MS, around,
+    Caller, Identity, KeyedCall, KeyedLine, Mark, MetricVersion, OrderRole, RecordKey, SAME_CALL_MS,
 };
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
-use crate::time::{Span, Timestamp};
+use crate::time::Timestamp;
 
-/// The way in which a copy of a record has arrived.
+/// The sender of one copy of a record.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Route {
+enum Sender {
     File,
     Export(Export),
-    Call(Caller),
+    Call,
 }
 
 /// One of the calls and lines with the same key.
 #[derive(Clone, Debug)]
 struct RecordCopy {
-    route: Route,
+    sender: Sender,
     at: Timestamp,
     /// The digest of a line; `None` for a call.
     digest: Option<u64>,
-    is_of_call: bool,
+    identity: Identity,
     role: OrderRole,
-    /// The value of a line.
+    /// The value of a line or of a page's call.
     amount: Option<Amount>,
     is_outranked: bool,
+    /// See [`KeyedLine::is_distinct`].
+    is_distinct: bool,
     /// The metrics that count this copy.
     metrics: Vec<MetricVersion>,
 }
@@ -52,52 +55,62 @@ pub(super) struct CallsByKey(Vec<KeyedCall>);
 impl RecordCopy {
     fn of_call(call: &KeyedCall) -> Self {
         RecordCopy {
-            route: Route::Call(call.caller),
+            sender: Sender::Call,
             at: call.at,
             digest: None,
-            is_of_call: true,
+            identity: call.identity(),
             role: call.role,
-            amount: None,
+            amount: if let Caller::Page(amount) = call.caller { amount } else { None },
             is_outranked: false,
+            is_distinct: false,
             metrics: call.metrics.clone(),
         }
     }
 
     fn of_line((digest, export): (u64, Option<Export>), at: Timestamp, line: KeyedLine, feeds: &[Feed]) -> Self {
         RecordCopy {
-            route: export.map_or(Route::File, Route::Export),
+            sender: export.map_or(Sender::File, Sender::Export),
             at,
             digest: Some(digest),
-            is_of_call: line.identity.is_of_call,
+            identity: line.identity,
             role: line.role,
             amount: line.amount,
             is_outranked: line.is_outranked,
+            is_distinct: line.is_distinct,
             metrics: feeds.iter().map(Feed::version).collect(),
         }
     }
 
     /// Returns true if two copies with the same key stand for one record, and nothing but that key shows it.
     fn is_same_record(&self, other: &RecordCopy) -> bool {
-        let are_calls = self.is_of_call && other.is_of_call;
-        let are_apart = match (self.route, other.route) {
+        let are_calls = self.identity.is_of_call && other.identity.is_of_call;
+        let are_apart = match (self.sender, other.sender) {
             // An exporter has already told its calls apart, and so the records of each of its profiles.
-            (Route::Export(one), Route::Export(two)) => {
+            (Sender::Export(one), Sender::Export(two)) => {
                 one.source == two.source || one.exporter == two.exporter && are_calls
             }
-            (Route::Call(_), Route::Call(_)) => true,
-            (Route::Call(Caller::Page(reported)), _) => other.says_more_than_page(reported),
-            (_, Route::Call(Caller::Page(reported))) => self.says_more_than_page(reported),
-            // The lines of files are told apart by their digests, which have their orders and offers.
-            (Route::File, Route::File) => self.is_of_call == other.is_of_call,
+            (Sender::Call, Sender::Call) => true,
+            // The lines of files are told apart by their digests, unless only one of them names its order.
+            (Sender::File, Sender::File) => {
+                self.identity.is_of_call == other.identity.is_of_call && self.role.has_order() == other.role.has_order()
+            }
             _ => false,
         };
 
         let is_reused = are_calls && self.at.since_ms(other.at).abs() > SAME_CALL_MS;
-        !are_apart && !is_reused && self.role.needs_key_to_match(other.role)
+        let is_distinct = |line: &RecordCopy, copy: &RecordCopy| line.is_distinct && line.may_lose_to(copy);
+        let are_distinct = is_distinct(self, other) || is_distinct(other, self);
+        !are_apart && !is_reused && !are_distinct && self.role.needs_key_to_match(other.role)
+    }
+
+    /// Returns true if a number could become too low if `winner` counted in place of this line.
+    fn may_lose_to(&self, winner: &RecordCopy) -> bool {
+        let may_never_count = winner.role == OrderRole::WaitingReport && self.role == OrderRole::None;
+        may_never_count || winner.identity.is_of_page && self.says_more_than_page(winner.amount)
     }
 
     /// Returns true if the line has an order, or a larger value than a page has `reported`. A page can guess an id, and
-    /// must not lower or block what a server has imported.
+    /// must not lower what a server has imported.
     fn says_more_than_page(&self, reported: Option<Amount>) -> bool {
         let own = self.amount.unwrap_or_default();
         let reported = reported.unwrap_or_default();
@@ -109,22 +122,25 @@ impl RecordCopy {
 
     /// Returns a value by which the copy that must count is the greatest. A later export outranks an earlier one.
     fn rank(&self) -> impl Ord + use<> {
-        let export = match self.route {
-            Route::Export(export) => Some((export.exporter, export.at, export.source)),
-            Route::File | Route::Call(_) => None,
+        let export = match self.sender {
+            Sender::Export(export) => Some((export.exporter, export.at, export.source)),
+            Sender::File | Sender::Call => None,
         };
-        (matches!(self.route, Route::Call(_)), export.is_some(), self.role.has_order(), export, self.is_of_call)
+        (matches!(self.sender, Sender::Call), export.is_some(), self.role.has_order(), export, self.identity.is_of_call)
     }
 
     /// Returns true if an exporter has imported the same record as `line`, whose file can therefore correct or remove this copy.
     fn is_exported_line_of(&self, line: &RecordCopy) -> bool {
-        let is_exported_line = matches!(self.route, Route::Export(_)) && !self.is_of_call && !self.role.has_order();
-        is_exported_line && line.route == Route::File && self.is_same_record(line)
+        let is_exported_line =
+            matches!(self.sender, Sender::Export(_)) && !self.identity.is_of_call && !self.role.has_order();
+        is_exported_line && line.sender == Sender::File && self.is_same_record(line)
     }
 
-    /// Checks that the order of this line, whose refunds must go on to lower it, is not lost if `winner` counts in its place.
-    fn check_order_stays(&self, winner: &RecordCopy) -> Result<(), Refusal> {
+    /// Checks that nothing is lost if `winner` counts in place of this line. The refunds of its order must go on to lower it.
+    fn check_gives_way(&self, winner: &RecordCopy) -> Result<(), Refusal> {
         match (self.role, winner.role) {
+            (OrderRole::None, OrderRole::WaitingReport) => Err(Refusal::WaitingCopy),
+            _ if self.may_lose_to(winner) => Err(Refusal::LowerCopyOfPage),
             (OrderRole::None, _) | (OrderRole::Refund(_), OrderRole::Refund(_)) => Ok(()),
             _ => Err(Refusal::OrderOfOneCopy),
         }
@@ -153,7 +169,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Counts a line unless another copy of its record outranks it. Returns true if a count has changed.
     ///
     /// # Errors
-    /// The line may repeat a record whose key has aged, or the copy that must give way names an order.
+    /// The line may repeat a record whose key has aged, or a line would lose something by giving way to another copy.
     pub(super) fn count_copy(
         &mut self,
         id: &ProfileId,
@@ -181,12 +197,15 @@ impl<L: StateReader> Draft<'_, L> {
                 && (is_correction || (other.at, other.amount) != (at, own.amount))
         };
         if !is_counted && others.iter().any(|other| other.outranks(&own) && !is_corrected(other)) {
-            others.iter().filter(|other| other.outranks(&own)).try_for_each(|winner| own.check_order_stays(winner))?;
+            others.iter().filter(|other| other.outranks(&own)).try_for_each(|winner| own.check_gives_way(winner))?;
             stale.has_changed_receipt |= known.is_none();
             return Ok(history.count_outranked(record, known, &others, self.now()));
         }
 
-        let may_have_aged = history.may_have_aged(at, line, record.export.is_some()) && !record.is_distinct;
+        let period = KeyedPeriod::of_record(Route::of_line(record.export, line.identity), line.role, at);
+        let file_key = FileKey { key, has_order: line.role.has_order() };
+        let has_old_copy = history.receipts.copies_of(file_key).any(|copy| copy.effects.is_none());
+        let may_have_aged = (has_old_copy || history.may_repeat_expired(period)) && !record.is_distinct;
         match &known {
             Some(_) if is_old => return self.count_record(id, profile, record),
             Some(known) if known.is_outranked() && may_have_aged => return Ok(false),
@@ -195,6 +214,8 @@ impl<L: StateReader> Draft<'_, L> {
             None | Some(_) => {}
         }
 
+        stale.has_changed_receipt |=
+            line.is_distinct && known.iter().filter_map(Receipt::key).any(|key| !key.is_distinct);
         self.withdraw_copies(profile, key, &own)?;
         let is_new = self.count_record(id, profile, record)?;
         if is_new && known.is_none() && may_have_aged { Err(Refusal::KeyExpired) } else { Ok(is_new) }
@@ -203,7 +224,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Withdraws the lines of a `call` that is about to count. Returns true if it has any. O(log receipts) if it has none.
     ///
     /// # Errors
-    /// One of the lines names an order that the call does not.
+    /// One of the lines would lose something by giving way to the call.
     pub(in crate::profile::apply) fn withdraw_lines_of(
         &mut self,
         profile: &mut Profile,
@@ -222,7 +243,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         let mut counted = winner.metrics.clone();
         for line in &lines {
-            line.check_order_stays(winner)?;
+            line.check_gives_way(winner)?;
             self.withdraw_copy(profile, line, &counted);
             counted.extend(&line.metrics);
         }
@@ -232,7 +253,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Withdraws the lines of a merged profile that another copy outranks. O(1) if no line has a key.
     ///
     /// # Errors
-    /// One of those lines names an order.
+    /// One of those lines would lose something by giving way.
     pub(in crate::profile::apply) fn rank_copies(&mut self, profile: &mut Profile) -> Result<(), Unmergeable> {
         let keys = profile.receipts_mut().keys();
         let calls = if keys.is_empty() { CallsByKey::default() } else { CallsByKey::of(profile) };
@@ -244,7 +265,7 @@ impl<L: StateReader> Draft<'_, L> {
             for index in 1..copies.len() {
                 let (higher, [line, ..]) = copies.split_at_mut(index) else { continue };
                 if let Some(winner) = higher.iter().find(|other| other.outranks(line)) {
-                    line.check_order_stays(winner).map_err(|_| Unmergeable::OrderOfOneCopy)?;
+                    line.check_gives_way(winner).map_err(|_| Unmergeable::CopiesDiffer)?;
                     let same = higher.iter().filter(|other| other.is_same_record(line));
                     let counted = Vec::from_iter(same.flat_map(|other| other.metrics.iter().copied()));
                     self.withdraw_copy(profile, line, &counted);
@@ -275,16 +296,6 @@ impl Effects {
         self.caps.clear();
         self.key.iter_mut().for_each(|line| line.is_outranked = true);
     }
-
-    /// Returns false for an outranked line that fills no metric.
-    pub(super) fn counts(&self) -> bool {
-        self.key.is_none_or(|line| !line.is_outranked) || !self.feeds.is_empty()
-    }
-
-    /// Returns the key of a line that counts somewhere, and that no export has written.
-    fn own_key(&self) -> Option<KeyedLine> {
-        self.key.filter(|_| self.export.is_none() && self.counts())
-    }
 }
 
 impl PastRecord {
@@ -303,9 +314,18 @@ impl PastRecord {
             (PastEntry::None | PastEntry::Total(_), None) => return None,
         };
 
-        let role = OrderRole::of(identity.key, self.order.as_deref());
-        let may_repeat_aged = self.is_aged && !self.is_distinct;
-        Some(KeyedLine { identity, mark, role, amount, may_repeat_aged, is_outranked: false })
+        let role = match OrderRole::of(identity.key, self.order.as_deref()) {
+            OrderRole::Report if self.waits_until.is_some() => OrderRole::WaitingReport,
+            role => role,
+        };
+        Some(KeyedLine { identity, mark, role, amount, is_distinct: self.is_distinct, is_outranked: false })
+    }
+
+    /// Returns the period of the records with an id that an exported summary counts; `None` for any other line.
+    pub(super) fn period_of_summary(&self) -> Option<KeyedPeriod> {
+        let span = self.summarized_period.filter(|_| !self.is_deleted)?;
+        let route = Route::Export(self.export.map(|export| export.exporter));
+        Some(KeyedPeriod { route, has_order: false, span })
     }
 }
 
@@ -354,10 +374,7 @@ impl InteractionHistory {
         let subject = |claim: Option<Claim>| claim.map(|claim| claim.subject());
         let is_same =
             |fact: &&Fact| fact.message.name == order.message.name && subject(fact.claim) == subject(record.claim);
-        let is_exported = |fact: &&Fact| {
-            let effects = self.receipts.get(fact.message.variant, fact.at).and_then(|receipt| receipt.effects);
-            effects.is_some_and(|effects| effects.export.is_some())
-        };
+        let is_exported = |fact: &&Fact| self.receipts.export_of(fact).is_some();
 
         let lines = stored.reports().filter(|fact| fact.is_line() && !fact.is_of_code());
         lines.filter(|fact| fact.message.reported_by.is_none()).filter(is_same).filter(is_exported).cloned().collect()
@@ -398,46 +415,16 @@ impl InteractionHistory {
         is_new
     }
 
-    /// Returns true if a `line` with the time `at` may stand for a record that still counts, although its key has aged.
-    fn may_have_aged(&self, at: Timestamp, line: KeyedLine, is_exported: bool) -> bool {
-        let Some(expired) = &self.expired_keys else { return false };
-        // Expired orders have their own hashes, and old receipts recognize the lines of the same route.
-        let other_route = if is_exported { expired.lines } else { expired.others };
-        let mut periods = expired.calls.into_iter().chain(other_route.filter(|_| !line.role.has_order()));
-        periods.any(|period| around(period).contains(at))
-    }
-
-    /// Returns true if `other` has imported a line that this profile would have refused, because it may repeat a record
-    /// whose key has aged. O(1) if no key has.
-    pub(in crate::profile::apply) fn refuses_lines_of(&self, other: &InteractionHistory) -> bool {
-        let is_refused = |effects: Effects| {
-            effects.own_key().is_some_and(|line| line.may_repeat_aged && self.may_have_aged(effects.at, line, false))
-        };
-        self.expired_keys.is_some()
-            && other.receipts.indexed().filter_map(|(_, receipt)| receipt.effects).any(is_refused)
-    }
-
     /// Notes the `period` of the records in an exported summary. O(keys).
     ///
     /// # Errors
-    /// The profile has records with an id from that period, and the sender has not said that the summary `is_distinct`.
-    pub(super) fn add_summarized_period(&mut self, period: Span, is_distinct: bool) -> Result<(), Refusal> {
-        if !is_distinct && self.has_own_records_in(around(period)) {
+    /// The profile may have one of those records from another route, and the sender has not said that the summary `is_distinct`.
+    pub(super) fn add_summarized_period(&mut self, period: KeyedPeriod, is_distinct: bool) -> Result<(), Refusal> {
+        if !is_distinct && self.keyed_periods().any(|own| own.may_repeat(&period)) {
             return Err(Refusal::KeyInSummary);
         }
-        self.expired_keys.get_or_insert_default().add_summary(period);
+        self.expired_keys.get_or_insert_default().add(period);
         Ok(())
-    }
-
-    /// Returns true if `period` has a record with an id and without an order, from a call or from a file that is no export.
-    fn has_own_records_in(&self, period: Span) -> bool {
-        let mut expired = self.expired_keys.iter().flat_map(|expired| [expired.calls, expired.lines]).flatten();
-        let calls = self.call_keys.0.iter().filter(KeyedCall::is_own_without_order).map(|call| call.at);
-
-        let effects = self.receipts.indexed().filter_map(|(_, receipt)| receipt.effects);
-        let lines = effects.filter(|effects| effects.own_key().is_some_and(|line| !line.role.has_order()));
-        let mut times = calls.chain(lines.map(|effects| effects.at));
-        expired.any(|expired| expired.overlaps(&period)) || times.any(|at| period.contains(at))
     }
 
     /// Keeps the keys of an export's lines as those of calls, before their receipts are dropped for lack of room.
@@ -447,11 +434,12 @@ impl InteractionHistory {
             own.is_some_and(|own| own.is_same_reading(export)) && !receipt.is_outranked()
         };
         let as_call = |(digest, receipt): (u64, Receipt)| {
-            let KeyedLine { identity, mark, role, .. } = receipt.key()?;
+            let KeyedLine { identity, mark, role, amount, .. } = receipt.key()?;
             let feeds = self.feeds_of_line(digest, &receipt);
             Some(KeyedCall {
                 role,
-                caller: Caller::Exporter,
+                caller: if identity.is_of_page { Caller::Page(amount) } else { Caller::Server },
+                is_exported: true,
                 ..KeyedCall::new(identity.key, receipt.at(), mark, &feeds)
             })
         };
@@ -463,6 +451,28 @@ impl InteractionHistory {
 }
 
 impl Profile {
+    /// Checks a call with this `key` and `order`, which says that its record has the time `at`. O(1).
+    ///
+    /// # Errors
+    /// The call may repeat an imported record whose key has aged.
+    pub(in crate::profile::apply) fn check_backdated_call(
+        &self,
+        key: RecordKey,
+        order: Option<&Order>,
+        at: Timestamp,
+        now: Timestamp,
+    ) -> Result<(), Refusal> {
+        let call = KeyedPeriod::of_record(Route::Call, OrderRole::of(key, order), at);
+
+        // With a short history, the day after a period includes the present, whose calls repeat nothing.
+        let is_recent = |period: &KeyedPeriod| period.span.until <= at && now.since_ms(at) <= SAME_CALL_MS;
+        let mut periods = self.interactions.iter().flat_map(|history| history.expired_periods());
+        if periods.any(|period| period.may_repeat(&call) && !is_recent(&period)) {
+            return Err(Refusal::BackdatedCall);
+        }
+        Ok(())
+    }
+
     /// Returns true if a call without an order repeats an exported line that no receipt can withdraw any more.
     /// O(1) unless the profile has dropped the receipts of an export.
     pub(in crate::profile::apply) fn has_forgotten_line(&self, key: Option<RecordKey>, at: Timestamp) -> bool {
@@ -470,7 +480,7 @@ impl Profile {
         else {
             return false;
         };
-        let mut lines = history.call_keys.0.iter().filter(|call| call.caller == Caller::Exporter);
+        let mut lines = history.call_keys.0.iter().filter(|call| call.is_exported);
         lines.any(|call| Some(call.key) == key && at.since_ms(call.at).abs() <= SAME_CALL_MS)
     }
 }

@@ -2,7 +2,7 @@
 
 mod copies;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::collections::SortDyn;
@@ -60,8 +60,7 @@ impl<L: StateReader> Draft<'_, L> {
             if self.import_record(&id, &mut profile, record, (past.history_ms, &calls), &mut stale)? {
                 records += 1;
                 summaries.extend(record.export.filter(|_| !record.is_deleted && !record.summarized.is_empty()));
-                let period = record.summarized_period.filter(|_| !record.is_deleted);
-                periods.extend(period.map(|period| (period, record.is_distinct)));
+                periods.extend(record.period_of_summary().map(|period| (period, record.is_distinct)));
             }
         }
 
@@ -164,6 +163,9 @@ impl<L: StateReader> Draft<'_, L> {
         let known = profile.receipts_mut().get(record.digest, record.at);
         let mut receipt = known.clone().unwrap_or_else(|| record.receipt(now));
         let at = receipt.effects.as_ref().map_or(record.counts_at(now), |effects| effects.at);
+        if let Some(line) = receipt.effects.as_mut().and_then(|effects| effects.key.as_mut()) {
+            line.is_distinct |= record.is_distinct;
+        }
 
         let mut is_new = false;
         if let Some(order) = record.order.as_deref() {
@@ -435,7 +437,7 @@ impl PastRecord {
             feeds: Vec::new(),
         };
         effects.note_caps(self, now);
-        Receipt { content: self.content, settled: Vec::new(), effects: Some(effects) }
+        Receipt { content: self.content, settled: Vec::new(), effects: Some(effects), old_key: None }
     }
 }
 
@@ -593,15 +595,21 @@ impl InteractionHistory {
     /// Reduces the receipts that are at least `age_ms` old to their hashes. Their counts stay. O(1) if there are none.
     pub(crate) fn trim_receipts(&mut self, now: Timestamp, age_ms: i64) {
         let is_old = |imported_at| now.since_ms(imported_at) >= age_ms;
-        if !self.receipts.start().is_some_and(is_old) {
-            return;
+        if self.receipts.start().is_some_and(is_old) {
+            self.expire_receipts(now, |effects| is_old(effects.imported_at));
         }
+    }
 
+    /// Reduces the receipts for which `is_old` returns true to their hashes. O(receipts).
+    pub(crate) fn expire_receipts(&mut self, now: Timestamp, is_old: impl Fn(&Effects) -> bool) {
         let mut expired = Vec::new();
+        let mut own_orders = BTreeSet::new();
         self.receipts.retain(|_, receipt| {
-            if let Some(effects) = receipt.effects.take_if(|effects| is_old(effects.imported_at)) {
-                if effects.counts() && effects.key.is_some_and(|line| !line.role.has_order()) {
-                    self.expired_keys.get_or_insert_default().add_line(effects.at, effects.export.is_some());
+            if let Some(effects) = receipt.effects.take_if(|effects| is_old(effects)) {
+                own_orders.extend(effects.own_order());
+                receipt.old_key = effects.file_key();
+                if let Some(period) = effects.keyed_period() {
+                    self.expired_keys.get_or_insert_default().add(period);
                 }
 
                 let Effects { at, feeds, export, .. } = effects;
@@ -617,5 +625,9 @@ impl InteractionHistory {
         for export in expired {
             self.receipts.readings_mut().expire(export);
         }
+
+        // An export must not print a record without its key.
+        let orders = self.orders.take(&own_orders);
+        self.settle_orders(&orders, now);
     }
 }

@@ -49,7 +49,7 @@ fn step(at: &str, merge: MergeId, step: MergeStep) -> ShardOp {
 }
 
 fn expect(from: &str) -> MergeStep {
-    MergeStep::Expect { from: CustomerId::new(from), through: None }
+    MergeStep::Expect { from: CustomerId::new(from), through: None, is_distinct: false }
 }
 
 fn seal(into: &str) -> MergeStep {
