@@ -5306,6 +5306,7 @@ export interface components {
         };
         ListedPeriod: {
             from: string;
+            onlyCalls: boolean;
             until: string;
         };
         ListedProfile: {

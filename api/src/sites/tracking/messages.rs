@@ -547,9 +547,11 @@ impl Sender<'_> {
         self.check_not_erased(&target, at).await?;
         self.check_not_erased(&source, at).await?;
 
+        let mut from = source.customer.clone();
         let merged = match self.page {
             None => {
                 let source = Person::new(self.previous_profile(message, source.customer).await?, Proof::Key);
+                from.clone_from(&source.customer);
                 self.check_not_erased(&source, at).await?;
                 ctx.handle()
                     .merge_profiles(ctx.tenant(), &target.customer, &source.customer, Call::until(ctx.deadline))
@@ -578,6 +580,13 @@ impl Sender<'_> {
                 "cannot be merged: it was merged into another customer; do not resend the message, but call POST \
                  /api/v1/profiles/{customerId}/merge, whose error names that customer",
             )),
+            Some(Error::Unmergeable(reason @ Unmergeable::KeyExpired)) => {
+                let route = format!("POST /api/v1/profiles/{{customerId}}/merge with \"from\": {:?}", from.0);
+                Err(Problem::invalid(
+                    "/previousId",
+                    format!("cannot be merged: {reason}; for \"distinct\", call {route}"),
+                ))
+            }
             Some(Error::Unmergeable(reason)) => {
                 Err(Problem::invalid("/previousId", format!("cannot be merged: {reason}")))
             }

@@ -46,10 +46,10 @@ record! {
         pub id_hash: Option<Name> => "idHash" = None,
         /// Set by an export of profiles: a hash of the idempotency key or the `messageId` of the record's live call.
         pub key_hash: Option<Name> => "keyHash" = None,
-        /// Set by an export of profiles, with `keyHash`: true if a page has made the call.
+        /// True if the record comes from a page's call. Only such a line gives way to a page's call with its id.
         pub from_page: bool => "fromPage" = false,
         /// True if the line is a record of its own. Otherwise it is refused if it may repeat a record whose id has expired,
-        /// or a page's call with a lower value.
+        /// or if a call with its id cannot count in its place.
         pub distinct: bool => "distinct" = false,
         /// The order that the line reports, with its total as `value`, or that the line refunds.
         pub order_id: Option<Name> => "orderId" = None,
@@ -126,12 +126,14 @@ record! {
 }
 
 record! {
-    /// A period of time.
+    /// The period of the records with an id that a customer's summaries count.
     pub struct PeriodLine {
         /// The start of the period.
         pub from: Name => "from",
         /// The end of the period.
         pub until: Name => "until",
+        /// True if none of the records was imported from a file.
+        pub only_calls: bool => "onlyCalls" = false,
     }
 }
 

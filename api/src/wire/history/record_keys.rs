@@ -4,6 +4,7 @@ use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::OfferKey;
+use proffer_engine::profile::ledger::expired_keys::IdPeriod;
 use proffer_engine::profile::ledger::record_keys::{Identity, RecordKey};
 use proffer_engine::time::Span;
 
@@ -20,16 +21,19 @@ pub(crate) struct ListedIdentity {
     /// A hash of the idempotency key or the `messageId` of the record's live call.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_hash: Option<String>,
-    /// True if a page has made that call.
+    /// True if the record comes from a page's call.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     from_page: bool,
 }
 
-/// A period of time.
+/// The period of the records with an id that a customer's summaries count.
 #[derive(Clone, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct ListedPeriod {
     from: String,
     until: String,
+    /// True if none of the records was imported from a file.
+    only_calls: bool,
 }
 
 impl From<Option<Identity>> for ListedIdentity {
@@ -40,9 +44,9 @@ impl From<Option<Identity>> for ListedIdentity {
     }
 }
 
-impl From<Span> for ListedPeriod {
-    fn from(period: Span) -> Self {
-        ListedPeriod { from: iso(period.from), until: iso(period.until) }
+impl From<IdPeriod> for ListedPeriod {
+    fn from(IdPeriod { span, has_only_calls }: IdPeriod) -> Self {
+        ListedPeriod { from: iso(span.from), until: iso(span.until), only_calls: has_only_calls }
     }
 }
 
@@ -57,7 +61,7 @@ pub(crate) fn exported_identity(line: &PastLine, faults: &mut Faults) -> Option<
     if key.is_none() {
         faults.add_at(field, "must be the text that the export has written");
     }
-    Some(Identity { key: key?, is_of_call, is_of_page: is_of_call && line.from_page })
+    Some(Identity { key: key?, is_of_call, is_of_page: line.from_page })
 }
 
 /// Returns the identity that follows from the line's `id`. An export has made up the ids of its lines, so they have none.
@@ -67,11 +71,11 @@ pub(crate) fn own_identity(catalog: &TenantCatalog, line: &PastLine, offer: Opti
         Some(outcome) => RecordKey::of_outcome(id, catalog, catalog.outcomes().get(&outcome.0)?.key, offer?),
         None => RecordKey::of_event(id, &line.event_type.as_ref()?.0),
     };
-    Some(Identity { key, is_of_call: false, is_of_page: false })
+    Some(Identity { key, is_of_call: false, is_of_page: line.from_page })
 }
 
 /// Returns the period in the `expiredIds` of a summary.
-pub(crate) fn summarized_period(line: &PastLine, faults: &mut Faults) -> Option<Span> {
+pub(crate) fn summarized_period(line: &PastLine, faults: &mut Faults) -> Option<IdPeriod> {
     let given = line.expired_ids.as_ref()?;
     let times = parse_time(&given.from.0).zip(parse_time(&given.until.0));
     let period = times.map(|(from, until)| Span { from, until });
@@ -80,5 +84,5 @@ pub(crate) fn summarized_period(line: &PastLine, faults: &mut Faults) -> Option<
     if period.is_none() {
         faults.add_at("expiredIds", "must be the period that the export has written, on a summary");
     }
-    period
+    period.map(|span| IdPeriod { span, has_only_calls: given.only_calls })
 }

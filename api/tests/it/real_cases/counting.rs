@@ -137,11 +137,15 @@ async fn an_order_page_that_is_opened_twice_counts_its_revenue_once() {
     assert_eq!(shop.get("experiments/test/results").await["arms"]["treatment"]["revenue"], 100);
     let again = json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "orderId": "1001"});
     assert_eq!(shop.report("respond", again).await["repeat"], true);
-    for (day, spent) in [("2027-07-05T12:00Z", 100), ("2027-07-07T12:00Z", 180)] {
-        shop.travel_to(day);
-        shop.report("events", json!({"customerId": "ann", "type": "buy", "value": 80, "orderId": "1001"})).await;
-        assert_eq!(shop.get("profiles/ann").await["metrics"]["spent"], spent, "an order is kept for 400 days");
-    }
+
+    // An order is kept for 400 days.
+    let event = json!({"customerId": "ann", "type": "buy", "value": 80, "orderId": "1001"});
+    shop.travel_to("2027-07-05T12:00Z");
+    shop.report("events", event.clone()).await;
+    shop.travel_to("2027-07-07T12:00Z");
+    let late = super::refunds::with(event, json!({"idempotencyKey": "late"}));
+    assert!(shop.refused("POST", "events", late).await.contains("expired"));
+    assert_eq!(shop.get("profiles/ann").await["metrics"]["spent"], 100);
 }
 
 #[tokio::test(start_paused = true)]

@@ -477,7 +477,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         | Refusal::OrderExpired(_)
         | Refusal::RefundOfExpiredOrder(_)
         | Refusal::OrderOfOneCopy
-        | Refusal::LowerCopyOfPage
+        | Refusal::CopyOfPage
         | Refusal::WaitingCopy
         | Refusal::BackdatedCall
         | Refusal::KeyExpired

@@ -43,15 +43,17 @@ pub(super) fn check_merge(source: Side<'_>, target: Side<'_>, now: Timestamp) ->
 ///
 /// # Errors
 /// They may have such a record, and its key has aged in one of them.
-pub(super) fn check_keys(source: &InteractionHistory, target: &InteractionHistory) -> Result<(), Unmergeable> {
-    let may_repeat = |one: &InteractionHistory, other: &InteractionHistory| {
-        let has_period =
-            one.expired_keys.is_some() && other.keyed_periods().any(|period| one.may_repeat_expired(period));
-        has_period || one.receipts.share_old_line(&other.receipts)
-    };
+pub(super) fn check_keys(source: Side<'_>, target: Side<'_>) -> Result<(), Unmergeable> {
+    let sides = [(source, target), (target, source)];
+    let has_merged =
+        |exporter| sides.iter().any(|((ids, _), (_, other))| other.receipts.readings().have_merged(exporter, ids));
 
-    if may_repeat(source, target) || may_repeat(target, source) {
-        return Err(Unmergeable::KeyExpired);
+    for ((_, one), (_, other)) in sides {
+        let may_repeat = |period| one.expired_periods().any(|expired| expired.may_repeat(&period, has_merged));
+        let has_period = one.expired_keys.is_some() && other.keyed_periods().any(may_repeat);
+        if has_period || one.receipts.share_old_line(&other.receipts) {
+            return Err(Unmergeable::KeyExpired);
+        }
     }
     Ok(())
 }

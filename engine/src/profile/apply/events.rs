@@ -3,9 +3,10 @@
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::Event;
+use crate::profile::command::trust::Trust;
 use crate::profile::ledger::event_log::EventFact;
 use crate::profile::ledger::facts::Order;
-use crate::profile::ledger::record_keys::{Caller, KeyedCall, Mark, OrderRole};
+use crate::profile::ledger::record_keys::{KeyedCall, Mark, OrderRole};
 use crate::profile::packed::timed_log::Timed;
 use crate::profile::state::Profile;
 use crate::profile::state::metrics::{MetricUpdates, Trigger};
@@ -52,8 +53,8 @@ impl<L: StateReader> Draft<'_, L> {
 
         let mark = Mark::of_fact(order.hash, None, order.message.refund.as_ref());
         let call = event.record_key.map(|key| KeyedCall::new(key, at, mark, &event.metrics.feeds));
-        let caller = Caller::new(self.trust, order.message.amount);
-        let call = call.map(|call| KeyedCall { role: OrderRole::of(call.key, Some(order)), caller, ..call });
+        let is_of_page = self.trust != Trust::Key;
+        let call = call.map(|call| KeyedCall { role: OrderRole::of(Some(call.key), Some(order)), is_of_page, ..call });
         let has_line = self.withdraw_lines_of(profile, call.as_ref())?;
 
         let recorded = self.record_fact(id, profile, order, &fact, Default::default())?;
@@ -70,8 +71,8 @@ impl<L: StateReader> Draft<'_, L> {
         if let Some(fact) = event.body.as_ref().and_then(|body| EventFact::new(self.trust.into(), at, body, feeds, at))
         {
             let call = event.record_key.map(|key| KeyedCall::new(key, at, Mark::of_event(at, &fact.body), feeds));
-            let caller = Caller::new(self.trust, fact.body.amount);
-            let call = call.map(|call| KeyedCall { until: fact.until(), caller, ..call });
+            let is_of_page = self.trust != Trust::Key;
+            let call = call.map(|call| KeyedCall { until: fact.until(), is_of_page, ..call });
             self.withdraw_lines_of(profile, call.as_ref())?;
 
             let history = profile.interactions.get_or_insert_default();

@@ -97,9 +97,8 @@ pub enum Unmergeable {
     RefusedExport(MergeSide),
     /// One profile has a line, and the other has a copy of its record that cannot count in its place.
     #[error(
-        "one profile has an imported line, and the other has a record with the same id that differs in its orderId or is a \
-         page's call with a lower value; import that line again with \"deleted\": true, and then merge; until then, send \
-         opt-outs to both ids"
+        "one profile has an imported line, and the other has a record with the same id that comes from a page or differs in \
+         its orderId; import that line again with \"deleted\": true, and then merge; until then, send opt-outs to both ids"
     )]
     CopiesDiffer,
     /// The two profiles may have the same record, whose key has aged in one of them.
@@ -500,7 +499,7 @@ impl<L: StateReader> Draft<'_, L> {
             let target_ids = Vec::from_iter(target.merges.joined().map(|arrival| &arrival.from).chain([&id.customer]));
             check_merge((&source_ids, source), (&target_ids, target), self.now()).map_err(Refusal::Unmergeable)?;
             if !is_distinct {
-                check_keys(source, target).map_err(Refusal::Unmergeable)?;
+                check_keys((&source_ids, source), (&target_ids, target)).map_err(Refusal::Unmergeable)?;
             }
 
             target.take_back_orders(source, hash);

@@ -241,19 +241,19 @@ pub enum Refusal {
          again; if the refund has not counted yet, see \"Expired orders\" in the reference of history"
     )]
     RefundOfExpiredOrder(String),
-    /// A line names an order, and a copy of its record that outranks it does not.
+    /// A line names an order, and a copy of its record that outranks it names none or another one.
     #[error(
-        "a line for this customer has an orderId, but the live call or the exported record with the same id has none, so \
-         the order's refunds would lower nothing; send the orderId in both or in neither"
+        "a line for this customer has an orderId, but the live call or the exported record with the same id has none or \
+         another one; send the same orderId in both or in neither, or give the line \"distinct\": true if they are different \
+         records"
     )]
     OrderOfOneCopy,
-    /// A line has an order or a larger value, and a page's call with the same id does not.
+    /// A page's call has the id of a line that does not come from a page.
     #[error(
-        "a line for this customer and a page's call have the same id, but the line has a larger value or another order, \
-         and a page cannot lower an imported record; the one that came first stays; if they are different records, \
-         import the line with \"distinct\": true"
+        "a line for this customer and a page's call have the same id, which a page may have guessed; import the line with \
+         \"fromPage\": true if it is that call, or with \"distinct\": true if it is another record"
     )]
-    LowerCopyOfPage,
+    CopyOfPage,
     /// A line names no order, and the conversion with the same id has had to wait for a contact.
     #[error(
         "a line for this customer has no orderId, but it has the id of a message whose coupon or product has had to wait \

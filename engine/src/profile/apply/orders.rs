@@ -19,7 +19,6 @@ use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::facts::{
     Basis, Candidate, Claim, Fact, Message, Order, OrderFacts, Source, Unit, UnitState,
 };
-use crate::profile::ledger::record_keys::{KeyedCall, OrderRole};
 use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
@@ -273,24 +272,26 @@ impl<L: StateReader> Draft<'_, L> {
         order: &Order,
     ) -> Result<(), Refusal> {
         let claim = respond.claim();
-        let role_in = |stored: &OrderFacts| {
-            let waits = stored.candidates.iter().any(|known| known.claim.subject() == claim.subject());
-            stored.claim_like(&claim).map(|_| OrderRole::Report).or(waits.then_some(OrderRole::WaitingReport))
-        };
+        let counts = |stored: &OrderFacts| stored.claim_like(&claim).is_some();
+        let waits =
+            |stored: &OrderFacts| stored.candidates.iter().any(|known| known.claim.subject() == claim.subject());
 
         let before = profile.order(order.hash).unwrap_or_default();
-        self.record_candidate(
-            id,
-            profile,
-            (order, order.hash),
-            Candidate::new(respond, order, Basis::Mention, self.trust),
-        );
+        let candidate = Candidate::new(respond, order, Basis::Mention, self.trust);
+        self.record_candidate(id, profile, (order, order.hash), candidate);
+
+        // A repeat leaves no key.
         let after = profile.order(order.hash).unwrap_or_default();
-        let Some(role) = role_in(&after).filter(|role| role_in(&before) != Some(*role)) else { return Ok(()) };
+        if counts(&before) || !counts(&after) && waits(&after) == waits(&before) {
+            return Ok(());
+        }
 
         // The conversion gets the time of its order, and an export looks for its key there.
         let at = after.leading_report().map_or(self.now(), |report| report.at);
-        let keyed = respond.keyed_call(at, self.trust).map(|call| KeyedCall { role, ..call });
+        let mut keyed = respond.keyed_call(at, self.trust);
+        if let Some(call) = keyed.as_mut().filter(|_| !counts(&after)) {
+            call.role = call.role.waiting();
+        }
         self.withdraw_lines_of(profile, keyed.as_ref())?;
         profile.interactions.get_or_insert_default().note_call(keyed);
         Ok(())

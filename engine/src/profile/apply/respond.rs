@@ -20,7 +20,7 @@ use crate::profile::ledger::facts::Claim;
 use crate::profile::ledger::offer_facts::{
     Evidence, Implied, OutcomeFact, OwnCount, PropositionFact, PropositionId, Review,
 };
-use crate::profile::ledger::record_keys::{Caller, KeyedCall, Mark, OrderRole};
+use crate::profile::ledger::record_keys::{KeyedCall, Mark, OrderRole};
 use crate::profile::records::{Dimensions, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::{Feed, Trigger};
 use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation};
@@ -533,10 +533,9 @@ impl Respond {
             Some(order) => Mark::of_fact(order.hash, Some(self.claim()), order.message.refund.as_ref()),
         };
 
-        let caller = if self.outcome == IMPRESSION { Caller::Server } else { Caller::new(trust, self.value) };
         Some(KeyedCall {
-            role: OrderRole::of(key, self.order.as_deref()),
-            caller,
+            role: OrderRole::of(Some(key), self.order.as_deref()),
+            is_of_page: trust != Trust::Key && self.outcome != IMPRESSION,
             ..KeyedCall::new(key, at, mark, self.own_feeds())
         })
     }

@@ -18,6 +18,7 @@ use crate::profile::command::planning::counted_event;
 use crate::profile::command::summary::{Exemptions, Summary};
 use crate::profile::command::{CountEvent, Counted};
 use crate::profile::ledger::event_log::EventBody;
+use crate::profile::ledger::expired_keys::IdPeriod;
 use crate::profile::ledger::expired_orders::ExpiredOrders;
 use crate::profile::ledger::facts::{Basis, Claim, Order, OrderReport, Source};
 use crate::profile::ledger::readings::{Export, ExportPosition};
@@ -169,7 +170,7 @@ pub struct PastRecord {
     /// For the summary of an export: the orders that the export's summaries count.
     pub summarized: ExpiredOrders,
     /// For the summary of an export: the period of the records with an id that the export's summaries count.
-    pub summarized_period: Option<Span>,
+    pub summarized_period: Option<IdPeriod>,
     /// The key by which a live call or another line is the same record; `None` for a line without an id.
     pub identity: Option<Identity>,
     /// True if the sender says that the line repeats none of the records for which it would be refused.

@@ -5,10 +5,10 @@
 use bincode::{Decode, Encode};
 
 use crate::profile::ledger::readings::Export;
-use crate::profile::ledger::record_keys::{Identity, OrderRole, SAME_CALL_MS};
+use crate::profile::ledger::record_keys::{KeyedLine, OrderRole, SAME_CALL_MS};
 use crate::time::{Span, Timestamp};
 
-/// The number of periods from which further exporters share theirs.
+/// The number of periods from which further exports share theirs.
 const PERIODS_MAX: usize = 16;
 
 /// The route by which a record with a key has reached its profile.
@@ -17,8 +17,13 @@ pub(crate) enum Route {
     Call,
     /// A file that no export has written.
     File,
-    /// The exports of one [exporter](Export::exporter); `None` if it is unknown, or if there are several.
-    Export(Option<u16>),
+    /// The exports of one profile. See [`Export`] for the fields.
+    Export {
+        exporter: u16,
+        source: u32,
+    },
+    /// The exports of an unknown profile, or of several.
+    AnyExport,
 }
 
 /// The period of one or more records that have come by one route.
@@ -27,7 +32,16 @@ pub(crate) struct KeyedPeriod {
     pub(crate) route: Route,
     /// True if each of the records has an `orderId` from its sender.
     pub(crate) has_order: bool,
-    pub(crate) span: Span,
+    pub(crate) period: IdPeriod,
+}
+
+/// The time of some records with an id. The summaries of an export carry it as `expiredIds`.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub struct IdPeriod {
+    /// A span that contains the time of each record.
+    pub span: Span,
+    /// True if each record is a live call, here or at an exporter.
+    pub has_only_calls: bool,
 }
 
 /// The periods of a profile's aged keys. Each route has one for the records with an order, and one for the others.
@@ -35,36 +49,60 @@ pub(crate) struct KeyedPeriod {
 pub struct ExpiredKeys(Vec<KeyedPeriod>);
 
 impl Route {
-    /// Returns the route of a line that belongs to this `export`, or to none. The key of a call always comes from some export.
-    pub(crate) fn of_line(export: Option<Export>, identity: Identity) -> Self {
-        match export {
-            None if !identity.is_of_call => Route::File,
-            export => Route::Export(export.map(|export| export.exporter)),
-        }
+    /// Returns the route of a line that belongs to this `export`; [`Route::AnyExport`] if that is unknown.
+    pub(crate) fn of_export(export: Option<Export>) -> Self {
+        export.map_or(Route::AnyExport, |Export { exporter, source, .. }| Route::Export { exporter, source })
+    }
+}
+
+impl IdPeriod {
+    /// Returns the shortest period that has the records of both.
+    pub(crate) fn with(self, other: IdPeriod) -> Self {
+        IdPeriod { span: self.span.with(&other.span), has_only_calls: self.has_only_calls && other.has_only_calls }
     }
 }
 
 impl KeyedPeriod {
-    /// Returns the period of one record with the time `at`.
-    pub(crate) fn of_record(route: Route, role: OrderRole, at: Timestamp) -> Self {
-        KeyedPeriod { route, has_order: role.has_order_id(), span: Span { from: at, until: at.plus_ms(1) } }
+    /// Returns the period of a live call with the time `at`.
+    pub(crate) fn of_call(role: OrderRole, at: Timestamp) -> Self {
+        let period = IdPeriod { span: Span { from: at, until: at.plus_ms(1) }, has_only_calls: true };
+        KeyedPeriod { route: Route::Call, has_order: role.has_order_id(), period }
+    }
+
+    /// Returns the period of a `line` with the time `at`, which belongs to this `export` or to none.
+    pub(crate) fn of_line(export: Option<Export>, line: KeyedLine, at: Timestamp) -> Self {
+        // The key of a call always comes from some export.
+        let has_only_calls = line.identity.is_of_call;
+        let route = if export.is_some() || has_only_calls { Route::of_export(export) } else { Route::File };
+
+        let call = KeyedPeriod::of_call(line.role, at);
+        KeyedPeriod { route, period: IdPeriod { has_only_calls, ..call.period }, ..call }
     }
 
     /// Returns true if only their keys could show whether the two periods have a record in common.
     ///
-    /// Idempotency keys, receipts and exporters tell the records of one route apart. The hashes of orders do so for two orders.
-    pub(crate) fn may_repeat(&self, other: &KeyedPeriod) -> bool {
-        let is_one_route = self.route == other.route && self.route != Route::Export(None);
-        let are_orders = self.has_order && other.has_order;
+    /// Idempotency keys, receipts and exporters tell the records of one route apart, and the hashes of orders do so for two orders.
+    /// `has_merged` says whether an exporter has merged the two profiles that the periods come from.
+    pub(crate) fn may_repeat(&self, other: &KeyedPeriod, has_merged: impl Fn(u16) -> bool) -> bool {
+        let are_calls = self.period.has_only_calls && other.period.has_only_calls;
+        let are_apart = match (self.route, other.route) {
+            // The calls of two profiles are different records, but only a merge compares their lines.
+            (Route::Export { exporter: one, .. }, Route::Export { exporter: two, .. }) if one == two => {
+                self.route == other.route || are_calls || has_merged(one)
+            }
+            (Route::AnyExport, _) => false,
+            (one, two) => one == two,
+        };
 
         // Two systems can stamp one record with different times.
-        let around = Span { from: self.span.from.plus_ms(-SAME_CALL_MS), until: self.span.until.plus_ms(SAME_CALL_MS) };
-        !is_one_route && !are_orders && around.overlaps(&other.span)
+        let Span { from, until } = self.period.span;
+        let around = Span { from: from.plus_ms(-SAME_CALL_MS), until: until.plus_ms(SAME_CALL_MS) };
+        !(are_apart || self.has_order && other.has_order) && around.overlaps(&other.period.span)
     }
 }
 
 impl ExpiredKeys {
-    /// The largest weight, in bytes. Calls, files and the further exporters can each add two periods to a full list.
+    /// The largest weight, in bytes. Calls, files and the further exports can each add two periods to a full list.
     pub(crate) const BYTES_MAX: usize = size_of::<Self>() + (PERIODS_MAX + 6) * size_of::<KeyedPeriod>();
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = KeyedPeriod> {
@@ -75,9 +113,9 @@ impl ExpiredKeys {
     pub(crate) fn add(&mut self, more: KeyedPeriod) {
         let is_alike = |known: &KeyedPeriod| (known.route, known.has_order) == (more.route, more.has_order);
         if let Some(known) = self.0.iter_mut().find(|known| is_alike(known)) {
-            known.span = known.span.with(&more.span);
-        } else if self.0.len() >= PERIODS_MAX && matches!(more.route, Route::Export(Some(_))) {
-            self.add(KeyedPeriod { route: Route::Export(None), ..more });
+            known.period = known.period.with(more.period);
+        } else if self.0.len() >= PERIODS_MAX && matches!(more.route, Route::Export { .. }) {
+            self.add(KeyedPeriod { route: Route::AnyExport, ..more });
         } else {
             self.0.reserve_exact(1);
             self.0.push(more);
@@ -97,16 +135,17 @@ mod tests {
 
     #[test]
     fn the_periods_of_many_exporters_are_bounded_and_miss_no_record() {
-        let record =
-            |route, day: u16| KeyedPeriod::of_record(route, OrderRole::None, Timestamp(i64::from(day) * 9 * DAY_MS));
-        let of_exporter = |exporter| record(Route::Export(Some(exporter)), exporter);
+        let record = |exporter, day: u16| KeyedPeriod {
+            route: Route::Export { exporter, source: 0 },
+            ..KeyedPeriod::of_call(OrderRole::None, Timestamp(i64::from(day) * 9 * DAY_MS))
+        };
 
         let mut expired = ExpiredKeys::default();
-        (0..100).map(of_exporter).for_each(|period| expired.add(period));
+        (0..100).for_each(|exporter| expired.add(record(exporter, exporter)));
         assert!(expired.weight() <= ExpiredKeys::BYTES_MAX);
 
-        let may_repeat = |record| expired.iter().any(|period| period.may_repeat(&record));
-        assert!((0..100).all(|day| may_repeat(record(Route::Export(Some(100)), day))));
-        assert!(!may_repeat(of_exporter(1)));
+        let may_repeat = |record| expired.iter().any(|period| period.may_repeat(&record, |_| false));
+        assert!((0..100).all(|day| may_repeat(record(100, day))));
+        assert!(!may_repeat(record(1, 1)));
     }
 }

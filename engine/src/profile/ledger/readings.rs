@@ -276,11 +276,16 @@ impl Readings {
         forgetful.any(|known| !known.is_of(export) || position.is_none_or(|position| known.has(&position.own_line())))
     }
 
-    /// Returns the exporter of the readings whose receipts were dropped for lack of room; `None` unless they have exactly one.
-    pub(crate) fn forgotten_exporter(&self) -> Option<u16> {
-        let mut exporters = self.0.iter().filter(|known| known.forgotten_until.is_some()).map(|known| known.exporter);
-        let first = exporters.next()?;
-        exporters.all(|exporter| exporter == first).then_some(first)
+    /// Returns true if a reading of this `exporter` says that one of the `ids` was merged into its profile.
+    pub(crate) fn have_merged(&self, exporter: u16, ids: &[&CustomerId]) -> bool {
+        self.0.iter().any(|known| known.exporter == exporter && known.after_merge_of(ids).is_some())
+    }
+
+    /// Returns an export whose receipts were dropped for lack of room; `None` unless all such exports are of one profile.
+    pub(crate) fn forgotten_export(&self) -> Option<Export> {
+        let mut exports = self.0.iter().filter(|known| known.forgotten_until.is_some()).map(Reading::export);
+        let first = exports.next()?;
+        exports.all(|export| export.source == first.source).then_some(first)
     }
 
     /// Returns true if the receipts of some reading were dropped for lack of room.

@@ -10,7 +10,7 @@ use crate::codec;
 use crate::collections::SortDyn;
 use crate::keys::{CapKey, Micros, OfferKey};
 use crate::profile::command::past::Total;
-use crate::profile::ledger::expired_keys::{KeyedPeriod, Route};
+use crate::profile::ledger::expired_keys::KeyedPeriod;
 use crate::profile::ledger::facts::Fact;
 use crate::profile::ledger::readings::{Export, Readings};
 use crate::profile::ledger::record_keys::{KeyedLine, MetricVersion, RecordKey};
@@ -229,7 +229,7 @@ impl Effects {
     /// Returns the period of the line; `None` unless it has a key and counts somewhere.
     pub(crate) fn keyed_period(&self) -> Option<KeyedPeriod> {
         let line = self.key.filter(|_| self.counts())?;
-        Some(KeyedPeriod::of_record(Route::of_line(self.export, line.identity), line.role, self.at))
+        Some(KeyedPeriod::of_line(self.export, line, self.at))
     }
 }
 

@@ -14,10 +14,10 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::codec;
 use crate::keys::{MetricKey, Micros, OfferKey, OutcomeKey};
 use crate::model::settings::currency::Amount;
-use crate::profile::command::trust::Trust;
 use crate::profile::ledger::event_log::EventBody;
-use crate::profile::ledger::expired_keys::{KeyedPeriod, Route};
+use crate::profile::ledger::expired_keys::{IdPeriod, KeyedPeriod, Route};
 use crate::profile::ledger::facts::{Basis, Claim, Fact, Order, OrderFacts, RefundId};
+use crate::profile::ledger::readings::Export;
 use crate::profile::packed::timed_log::{Timed, TimedLog};
 use crate::profile::state::InteractionHistory;
 use crate::profile::state::metrics::Feed;
@@ -35,7 +35,8 @@ const HAS_DETAILS: u32 = 1 << 23;
 /// The time within which two systems get the same call. An idempotency key is unique for that long.
 pub(crate) const SAME_CALL_MS: i64 = DAY_MS;
 
-/// 48 bits of a hash of a record's id and its kind. It is the same in every tenant, and prints as 12 hex digits.
+/// 16 bits of a hash of a record's id, and 32 bits of a hash of that id and the record's kind.
+/// It is the same in every tenant, and prints as 12 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct RecordKey([u8; 6]);
 
@@ -46,7 +47,7 @@ pub struct Identity {
     pub key: RecordKey,
     /// True if the id is an idempotency key, which a later call may use again. The `id` of a line names one record for good.
     pub is_of_call: bool,
-    /// True if a page has made that call, and has reported anything but an impression.
+    /// True if the record comes from a page's call. That of an impression is not marked, because a page cannot make it worth less.
     pub is_of_page: bool,
 }
 
@@ -61,22 +62,20 @@ pub(crate) type MetricVersion = (MetricKey, u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum OrderRole {
     None,
-    Report,
-    /// A conversion that had to wait for a contact with its offer when it arrived. It may count later, or never.
-    WaitingReport,
-    /// An event whose order has the record's own id, as a tracking SDK's purchase without an `order_id` does.
-    ReportUnderOwnId,
-    /// A refund, with a hash of its `refundId` or of the key that stands for it.
-    Refund(u32),
-}
-
-/// The sender of a [`KeyedCall`].
-#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
-pub(crate) enum Caller {
-    /// A server. An impression has this too, because a page cannot make it worth less.
-    Server,
-    /// A page, with the value that it has reported.
-    Page(Option<Amount>),
+    Report {
+        /// A hash of the `orderId`.
+        order: u32,
+        /// True if the order has the key of its call as its id, as a tracking SDK's purchase without an `order_id` does.
+        is_under_own_id: bool,
+        /// True for a conversion that had to wait for a contact with its offer. It may count later, or never.
+        has_waited: bool,
+    },
+    Refund {
+        /// A hash of the `orderId`.
+        order: u32,
+        /// A hash of the `refundId`, or of the key that stands for it.
+        refund: u32,
+    },
 }
 
 /// A live call that came with an id. An impression takes 11 bytes if no metric counts it.
@@ -89,7 +88,8 @@ pub(crate) struct KeyedCall {
     pub(crate) until: Timestamp,
     pub(crate) mark: Mark,
     pub(crate) role: OrderRole,
-    pub(crate) caller: Caller,
+    /// See [`Identity::is_of_page`].
+    pub(crate) is_of_page: bool,
     /// True if the record is a line of an export whose receipts were dropped for lack of room.
     pub(crate) is_exported: bool,
     /// The metrics that have counted the call.
@@ -124,12 +124,19 @@ impl RecordKey {
 
     /// Returns the key of the impression that the outcome with this key implies.
     pub(crate) fn of_implied(self) -> Self {
-        RecordKey::new("", xxh3_64(&self.0))
+        let [_, _, bytes @ ..] = xxh3_64(&self.0).to_be_bytes();
+        RecordKey(bytes)
     }
 
     fn new(id: &str, kind: u64) -> Self {
-        let [_, _, bytes @ ..] = xxh3_64_with_seed(id.as_bytes(), kind).to_be_bytes();
+        let of_kind = xxh3_64_with_seed(id.as_bytes(), kind) as u32;
+        let [_, _, bytes @ ..] = (xxh3_64(id.as_bytes()) << 32 | u64::from(of_kind)).to_be_bytes();
         RecordKey(bytes)
+    }
+
+    /// Returns true if this is the key of a record with this `id`, and for one in 65,536 other keys.
+    fn may_be_of(self, id: &str) -> bool {
+        self.0[..2] == RecordKey::new(id, 0).0[..2]
     }
 
     /// Parses 12 hex digits; `None` for any other text.
@@ -184,14 +191,34 @@ fn period_of(at: Timestamp) -> Span {
 }
 
 impl OrderRole {
-    /// Returns the role of a call or a line with this `key`. A line without an `orderId` can be stored as an order without an id.
-    pub(crate) fn of(key: RecordKey, order: Option<&Order>) -> Self {
-        let Some(order) = order.filter(|order| !order.id.is_empty()) else { return OrderRole::None };
-        match &order.message.refund {
-            Some(refund) => OrderRole::Refund(xxh3_64(&codec::encode(refund)) as u32),
-            None if key == RecordKey::of_event(&order.id, &order.message.name) => OrderRole::ReportUnderOwnId,
-            None => OrderRole::Report,
+    /// Returns the role of a record with this `order`. `call` is its key if it is a live call, here or at an exporter.
+    /// A line without an `orderId` can be stored as an order without an id.
+    pub(crate) fn of(call: Option<RecordKey>, order: Option<&Order>) -> Self {
+        let Some(named) = order.filter(|order| !order.id.is_empty()) else { return OrderRole::None };
+        let order = xxh3_64(named.id.as_bytes()) as u32;
+        let is_under_own_id = call.is_some_and(|key| key.may_be_of(&named.id));
+
+        match &named.message.refund {
+            Some(refund) => OrderRole::Refund { order, refund: xxh3_64(&codec::encode(refund)) as u32 },
+            None => OrderRole::Report { order, is_under_own_id, has_waited: false },
         }
+    }
+
+    /// Returns true if both records name an order, and the two orders differ.
+    pub(crate) fn has_other_order(self, other: OrderRole) -> bool {
+        let order_of = |role| match role {
+            OrderRole::None => None,
+            OrderRole::Report { order, .. } | OrderRole::Refund { order, .. } => Some(order),
+        };
+        order_of(self).zip(order_of(other)).is_some_and(|(one, two)| one != two)
+    }
+
+    /// Returns the role of the same record, if it is a report that has to wait for a contact.
+    pub(crate) fn waiting(mut self) -> Self {
+        if let OrderRole::Report { has_waited, .. } = &mut self {
+            *has_waited = true;
+        }
+        self
     }
 
     pub(crate) fn has_order(self) -> bool {
@@ -200,24 +227,26 @@ impl OrderRole {
 
     /// Returns true if the sender has named the order, so that its hash identifies the record even without the key.
     pub(crate) fn has_order_id(self) -> bool {
-        self.has_order() && self != OrderRole::ReportUnderOwnId
+        self.has_order() && !matches!(self, OrderRole::Report { is_under_own_id: true, .. })
     }
 
     /// Returns true if only the key can show that two records with these roles are one. Otherwise their order tells.
     pub(crate) fn needs_key_to_match(self, other: OrderRole) -> bool {
         match (self, other) {
             (OrderRole::None, _) | (_, OrderRole::None) => true,
-            (OrderRole::Refund(one), OrderRole::Refund(two)) => one != two,
-            (OrderRole::Refund(_), _) | (_, OrderRole::Refund(_)) => false,
-            (OrderRole::ReportUnderOwnId, _) | (_, OrderRole::ReportUnderOwnId) => self != other,
-            (OrderRole::Report | OrderRole::WaitingReport, _) => false,
+            (OrderRole::Refund { .. }, OrderRole::Refund { .. }) => self != other,
+            (OrderRole::Report { .. }, OrderRole::Report { .. }) => self.has_other_order(other),
+            (OrderRole::Refund { .. }, _) | (_, OrderRole::Refund { .. }) => false,
         }
     }
 }
 
-impl Caller {
-    pub(crate) fn new(trust: Trust, amount: Option<Amount>) -> Self {
-        if trust == Trust::Key { Caller::Server } else { Caller::Page(amount) }
+impl KeyedLine {
+    /// Returns the key with the `distinct` and the `fromPage` that a `repeat` of its line has added.
+    pub(crate) fn with_flags_of(mut self, repeat: KeyedLine) -> Self {
+        self.is_distinct |= repeat.is_distinct;
+        self.identity.is_of_page |= repeat.identity.is_of_page;
+        self
     }
 }
 
@@ -236,20 +265,21 @@ impl KeyedCall {
             until: Timestamp::FOREVER,
             mark,
             role: OrderRole::None,
-            caller: Caller::Server,
+            is_of_page: false,
             is_exported: false,
             metrics,
         }
     }
 
     pub(crate) fn identity(&self) -> Identity {
-        Identity { key: self.key, is_of_call: true, is_of_page: matches!(self.caller, Caller::Page(_)) }
+        Identity { key: self.key, is_of_call: true, is_of_page: self.is_of_page }
     }
 
-    /// Returns the period of the call. `exporter` is the exporter of the lines whose receipts the profile has dropped.
-    fn period(&self, exporter: Option<u16>) -> KeyedPeriod {
-        let route = if self.is_exported { Route::Export(exporter) } else { Route::Call };
-        KeyedPeriod { route, has_order: self.role.has_order_id(), span: period_of(self.at) }
+    /// Returns the period of the call. `forgotten` is the export of the lines whose receipts the profile has dropped.
+    fn period(&self, forgotten: Option<Export>) -> KeyedPeriod {
+        let route = if self.is_exported { Route::of_export(forgotten) } else { Route::Call };
+        let period = IdPeriod { span: period_of(self.at), has_only_calls: !self.is_exported };
+        KeyedPeriod { route, has_order: self.role.has_order_id(), period }
     }
 }
 
@@ -266,7 +296,7 @@ impl Timed for KeyedCall {
 
 impl Encode for KeyedCall {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        let has_details = self.role.has_order() || !self.metrics.is_empty() || matches!(self.caller, Caller::Page(_));
+        let has_details = self.role.has_order() || !self.metrics.is_empty() || self.is_of_page;
         let details_flag = if has_details { HAS_DETAILS } else { 0 };
         let export_flag = if self.is_exported { IS_EXPORTED } else { 0 };
         let [_, head @ ..] = (details_flag | export_flag | step_of(self.at)).to_be_bytes();
@@ -275,7 +305,7 @@ impl Encode for KeyedCall {
         if has_details {
             let ends = self.until != Timestamp::FOREVER;
             let steps = ends.then(|| step_of(self.until).saturating_sub(step_of(self.at)));
-            (steps, self.role, self.caller, &self.metrics).encode(encoder)?;
+            (steps, self.role, self.is_of_page, &self.metrics).encode(encoder)?;
         }
         Ok(())
     }
@@ -291,9 +321,9 @@ impl<C> Decode<C> for KeyedCall {
             return Ok(KeyedCall { is_exported, ..KeyedCall::new(key, at, mark, []) });
         }
 
-        let (steps, role, caller, metrics): (Option<u32>, _, _, _) = Decode::decode(decoder)?;
+        let (steps, role, is_of_page, metrics): (Option<u32>, _, _, _) = Decode::decode(decoder)?;
         let until = steps.map_or(Timestamp::FOREVER, |steps| at.plus_ms(i64::from(steps) << STEP_BITS));
-        Ok(KeyedCall { key, at, until, mark, role, caller, is_exported, metrics })
+        Ok(KeyedCall { key, at, until, mark, role, is_of_page, is_exported, metrics })
     }
 }
 bincode::impl_borrow_decode!(KeyedCall);
@@ -310,7 +340,7 @@ impl InteractionHistory {
     /// Drops the keys that are due or at least `age_ms` old, and notes the period of those that still count. O(1) if there are none.
     pub(crate) fn trim_call_keys(&mut self, now: Timestamp, age_ms: i64) {
         for call in self.call_keys.0.trim(now, age_ms).iter().filter(|call| now < call.until()) {
-            let period = call.period(self.receipts.readings().forgotten_exporter());
+            let period = call.period(self.receipts.readings().forgotten_export());
             self.expired_keys.get_or_insert_default().add(period);
         }
     }
@@ -320,15 +350,19 @@ impl InteractionHistory {
         self.expired_keys.iter().flat_map(|expired| expired.iter())
     }
 
-    /// Returns true if `period` may have a record in common with those whose keys have aged. O(1).
-    pub(crate) fn may_repeat_expired(&self, period: KeyedPeriod) -> bool {
-        self.expired_periods().any(|expired| expired.may_repeat(&period))
+    /// Returns true if one of the `periods` of this profile may have a record in common with `more`.
+    pub(crate) fn may_repeat(&self, mut periods: impl Iterator<Item = KeyedPeriod>, more: KeyedPeriod) -> bool {
+        let has_merged = |exporter| {
+            let ids = Vec::from_iter(self.merges.joined().map(|arrival| &arrival.from));
+            self.receipts.readings().have_merged(exporter, &ids)
+        };
+        periods.any(|own| own.may_repeat(&more, has_merged))
     }
 
     /// Returns the periods of all records that count and have come with an id. O(keys).
     pub(crate) fn keyed_periods(&self) -> impl Iterator<Item = KeyedPeriod> {
-        let exporter = self.receipts.readings().forgotten_exporter();
-        let calls = self.call_keys.0.iter().map(move |call| call.period(exporter));
+        let forgotten = self.receipts.readings().forgotten_export();
+        let calls = self.call_keys.0.iter().map(move |call| call.period(forgotten));
         let lines = self.receipts.indexed().filter_map(|(_, receipt)| receipt.effects?.keyed_period());
         self.expired_periods().chain(calls).chain(lines)
     }
@@ -343,7 +377,7 @@ impl InteractionHistory {
         for (at, mark, identity) in calls.chain(lines) {
             by_record.entry((period_of(at).from, mark)).or_default().push_back(identity);
         }
-        ExportKeys { by_record, expired: Vec::from_iter(self.expired_periods().map(|period| period.span)) }
+        ExportKeys { by_record, expired: Vec::from_iter(self.expired_periods().map(|keyed| keyed.period)) }
     }
 }
 
@@ -353,7 +387,7 @@ pub struct ExportKeys {
     /// The keys, by the start of their step and the mark of their record.
     by_record: BTreeMap<(Timestamp, Mark), VecDeque<Identity>>,
     /// The periods of the keys that have aged.
-    expired: Vec<Span>,
+    expired: Vec<IdPeriod>,
 }
 
 impl ExportKeys {
@@ -370,10 +404,13 @@ impl ExportKeys {
     }
 
     /// Returns the period of the records with a key that only summaries count. The profile has all records from `since` on.
-    pub fn expired(&self, since: Timestamp) -> Option<Span> {
+    pub fn expired(&self, since: Timestamp) -> Option<IdPeriod> {
         let unused = self.by_record.iter().filter(|((start, _), keys)| *start < since && !keys.is_empty());
-        let steps = unused.map(|((start, _), _)| Span { from: *start, until: start.plus_ms(STEP_MS).min(since) });
-        steps.chain(self.expired.iter().copied()).reduce(|one, other| one.with(&other))
+        let steps = unused.map(|((start, _), keys)| IdPeriod {
+            span: Span { from: *start, until: start.plus_ms(STEP_MS).min(since) },
+            has_only_calls: keys.iter().all(|identity| identity.is_of_call),
+        });
+        steps.chain(self.expired.iter().copied()).reduce(IdPeriod::with)
     }
 }
 

@@ -154,6 +154,39 @@ async fn old_ids_merge_if_their_records_have_come_by_one_route_or_at_different_t
 }
 
 #[tokio::test(start_paused = true)]
+async fn two_ids_with_the_same_expired_line_stay_apart_after_a_move() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
+    old.import(json!({"history": IDS.map(|customer| PURCHASE.line(customer, "2026-05-01"))})).await;
+    age(&shops).await;
+    new.import(json!({"history": export(old).await})).await;
+
+    for shop in &shops {
+        assert!(!try_to_merge(shop, json!({})).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ids_with_expired_lines_follow_a_merge_of_their_exporter() {
+    for is_merged_here_too in [false, true] {
+        let shops = [open().await, open().await];
+        let [old, new] = &shops;
+        let lines = IDS.map(|customer| with(PURCHASE.line(customer, "2026-05-01"), json!({"id": customer})));
+        old.import(json!({"history": lines})).await;
+        age(&shops).await;
+        new.import(json!({"history": export(old).await})).await;
+
+        pass(&shops, DAY);
+        for shop in &shops[..=usize::from(is_merged_here_too)] {
+            assert!(try_to_merge(shop, json!({"distinct": true})).await);
+        }
+        new.import(json!({"history": export(old).await})).await;
+        assert!(try_to_merge(new, json!({})).await);
+        assert_eq!(counts(new).await[2], 20);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_outcome_from_the_time_of_an_expired_line_is_refused_and_a_later_one_counts() {
     let shop = open().await;
     shop.set_quotas(json!({"historySeconds": 60})).await;
@@ -208,32 +241,54 @@ async fn an_exported_call_is_refused_after_its_line_has_expired_even_without_its
 }
 
 /// Sends Ann's purchase from a page. Returns true if it was accepted.
-async fn buy_on_page(shop: &Shop, token: &Value, total: i64) -> bool {
+async fn buy_on_page(shop: &Shop, token: &Value, properties: &Value) -> bool {
     let message = json!({"type": "track", "event": "Order Completed", "userId": token, "messageId": "m1"});
-    let body = json!({"writeKey": "web", "batch": [with(message, json!({"properties": {"total": total}}))]});
+    let body = json!({"writeKey": "web", "batch": [with(message, json!({"properties": properties}))]});
     let request = Request::post("/v1/batch").header("Origin", "https://shop.example");
     shop.node.send(request.body(body.to_string().into()).unwrap()).await.json()["rejected"] == json!([])
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_page_that_guesses_an_id_neither_lowers_its_line_nor_adds_to_it() {
-    for (is_line_first, total) in [(true, 10), (false, 10), (true, 4), (false, 4)] {
+async fn a_page_that_has_the_id_of_a_line_is_refused_until_the_line_says_what_it_is() {
+    let cases = [("fromPage", 12), ("distinct", 22)].into_iter().flat_map(|flag| [(flag, false), (flag, true)]);
+    for ((flag, spent), is_line_first) in cases {
         let shop = open().await;
         let token = open_site(&shop).await;
         let line = PURCHASE.line("ann", "2026-06-01");
+        let properties = json!({"total": 12, "order_id": "7"});
         if is_line_first {
             shop.import(json!({"history": [line]})).await;
         }
 
-        assert_eq!(buy_on_page(&shop, &token, total).await, !is_line_first || total == 10);
+        assert_eq!(buy_on_page(&shop, &token, &properties).await, !is_line_first);
+        assert_eq!(attempt(&shop, "import", json!({"history": [line]}), 400).await, is_line_first);
+        assert_eq!(counts(&shop).await, [0, 0, if is_line_first { 10 } else { 12 }]);
 
-        let is_imported = attempt(&shop, "import", json!({"history": [line]}), 400).await;
-        assert_eq!(is_imported, is_line_first || total == 10);
-        assert_eq!(counts(&shop).await, [0, 0, if is_imported { 10 } else { total }]);
+        shop.import(json!({"history": [with(line, json!({flag: true}))]})).await;
+        assert!(buy_on_page(&shop, &token, &properties).await);
+        assert_eq!(counts(&shop).await, [0, 0, spent], "{flag} {is_line_first}");
+    }
+}
 
-        shop.import(json!({"history": [with(line, json!({"distinct": true}))]})).await;
-        assert!(buy_on_page(&shop, &token, total).await);
-        assert_eq!(counts(&shop).await, [0, 0, if total == 10 { 10 } else { 10 + total }]);
+#[tokio::test(start_paused = true)]
+async fn a_line_is_refused_if_its_call_has_another_order_or_none() {
+    for (order, has_expired) in [(Some("8"), false), (None, false), (None, true)] {
+        let shops = [open().await];
+        let [shop] = &shops;
+        let time = now(shop);
+        shop.import(json!({"history": [json!({"customerId": "ann", "offerId": "bike", "outcome": "impression", "timestamp": time})]}))
+            .await;
+        send_order(shop, "ann", "m1", json!({"order_id": order, "total": 10, "products": [{"sku": "bike"}]})).await;
+        if has_expired {
+            age(&shops).await;
+        }
+
+        let conversion =
+            json!({"customerId": "ann", "offerId": "bike", "outcome": "conversion", "id": "m1", "timestamp": time});
+        for line in [conversion, PURCHASE.line("ann", &time)] {
+            let history = json!({"history": [with(line, json!({"orderId": "7"}))]});
+            assert!(shop.refused("POST", "import", history).await.contains("distinct"));
+        }
     }
 }
 
@@ -241,7 +296,7 @@ async fn a_page_that_guesses_an_id_neither_lowers_its_line_nor_adds_to_it() {
 async fn a_page_lowers_no_line_through_an_export() {
     for is_line_first in [false, true] {
         let [old, new] = [open().await, open().await];
-        assert!(buy_on_page(&old, &open_site(&old).await, 4).await);
+        assert!(buy_on_page(&old, &open_site(&old).await, &json!({"total": 4})).await);
 
         let mut files = [export(&old).await, vec![PURCHASE.line("ann", "2026-06-01")]];
         files.rotate_left(usize::from(is_line_first));

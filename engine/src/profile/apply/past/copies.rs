@@ -15,7 +15,7 @@ use crate::profile::ledger::facts::{Claim, Fact, Message, Order};
 use crate::profile::ledger::readings::Export;
 use crate::profile::ledger::receipts::{Effects, FileKey, Receipt, Stored};
 use crate::profile::ledger::record_keys::{
-    Caller, Identity, KeyedCall, KeyedLine, Mark, MetricVersion, OrderRole, RecordKey, SAME_CALL_MS,
+    Identity, KeyedCall, KeyedLine, Mark, MetricVersion, OrderRole, RecordKey, SAME_CALL_MS,
 };
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile};
@@ -39,7 +39,7 @@ struct RecordCopy {
     digest: Option<u64>,
     identity: Identity,
     role: OrderRole,
-    /// The value of a line or of a page's call.
+    /// The value of a line.
     amount: Option<Amount>,
     is_outranked: bool,
     /// See [`KeyedLine::is_distinct`].
@@ -60,7 +60,7 @@ impl RecordCopy {
             digest: None,
             identity: call.identity(),
             role: call.role,
-            amount: if let Caller::Page(amount) = call.caller { amount } else { None },
+            amount: None,
             is_outranked: false,
             is_distinct: false,
             metrics: call.metrics.clone(),
@@ -98,26 +98,13 @@ impl RecordCopy {
         };
 
         let is_reused = are_calls && self.at.since_ms(other.at).abs() > SAME_CALL_MS;
-        let is_distinct = |line: &RecordCopy, copy: &RecordCopy| line.is_distinct && line.may_lose_to(copy);
-        let are_distinct = is_distinct(self, other) || is_distinct(other, self);
-        !are_apart && !is_reused && !are_distinct && self.role.needs_key_to_match(other.role)
-    }
+        // An id may be unique only within its order. Only a line can name another order than the call of its record.
+        let are_alike = self.identity.is_of_call == other.identity.is_of_call;
+        let are_of_orders = are_alike && self.role.has_other_order(other.role);
 
-    /// Returns true if a number could become too low if `winner` counted in place of this line.
-    fn may_lose_to(&self, winner: &RecordCopy) -> bool {
-        let may_never_count = winner.role == OrderRole::WaitingReport && self.role == OrderRole::None;
-        may_never_count || winner.identity.is_of_page && self.says_more_than_page(winner.amount)
-    }
-
-    /// Returns true if the line has an order, or a larger value than a page has `reported`. A page can guess an id, and
-    /// must not lower what a server has imported.
-    fn says_more_than_page(&self, reported: Option<Amount>) -> bool {
-        let own = self.amount.unwrap_or_default();
-        let reported = reported.unwrap_or_default();
-
-        // The exchange rate may have changed since the call.
-        let is_equal = (own.original, own.currency) == (reported.original, reported.currency);
-        self.role.has_order() || !is_equal && own.value > reported.value
+        let (lower, higher) = if self.rank() < other.rank() { (self, other) } else { (other, self) };
+        let are_distinct = (self.is_distinct || other.is_distinct) && lower.check_gives_way(higher).is_err();
+        !(are_apart || is_reused || are_of_orders || are_distinct) && self.role.needs_key_to_match(other.role)
     }
 
     /// Returns a value by which the copy that must count is the greatest. A later export outranks an earlier one.
@@ -136,13 +123,18 @@ impl RecordCopy {
         is_exported_line && line.sender == Sender::File && self.is_same_record(line)
     }
 
-    /// Checks that nothing is lost if `winner` counts in place of this line. The refunds of its order must go on to lower it.
+    /// Checks that nothing is lost if `winner` counts in place of this line.
+    ///
+    /// # Errors
+    /// A page may have guessed the id, the winner may never count, or the refunds of this line's order would lower nothing.
     fn check_gives_way(&self, winner: &RecordCopy) -> Result<(), Refusal> {
+        let may_be_guessed = winner.identity.is_of_call && winner.identity.is_of_page && !self.identity.is_of_page;
         match (self.role, winner.role) {
-            (OrderRole::None, OrderRole::WaitingReport) => Err(Refusal::WaitingCopy),
-            _ if self.may_lose_to(winner) => Err(Refusal::LowerCopyOfPage),
-            (OrderRole::None, _) | (OrderRole::Refund(_), OrderRole::Refund(_)) => Ok(()),
-            _ => Err(Refusal::OrderOfOneCopy),
+            (OrderRole::None, OrderRole::Report { has_waited: true, .. }) => Err(Refusal::WaitingCopy),
+            (OrderRole::Report { .. }, _) | (OrderRole::Refund { .. }, OrderRole::None) => Err(Refusal::OrderOfOneCopy),
+            (own, other) if own.has_other_order(other) => Err(Refusal::OrderOfOneCopy),
+            _ if may_be_guessed => Err(Refusal::CopyOfPage),
+            _ => Ok(()),
         }
     }
 
@@ -202,10 +194,11 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(history.count_outranked(record, known, &others, self.now()));
         }
 
-        let period = KeyedPeriod::of_record(Route::of_line(record.export, line.identity), line.role, at);
+        let period = KeyedPeriod::of_line(record.export, line, at);
         let file_key = FileKey { key, has_order: line.role.has_order() };
         let has_old_copy = history.receipts.copies_of(file_key).any(|copy| copy.effects.is_none());
-        let may_have_aged = (has_old_copy || history.may_repeat_expired(period)) && !record.is_distinct;
+        let may_have_aged =
+            (has_old_copy || history.may_repeat(history.expired_periods(), period)) && !record.is_distinct;
         match &known {
             Some(_) if is_old => return self.count_record(id, profile, record),
             Some(known) if known.is_outranked() && may_have_aged => return Ok(false),
@@ -214,8 +207,7 @@ impl<L: StateReader> Draft<'_, L> {
             None | Some(_) => {}
         }
 
-        stale.has_changed_receipt |=
-            line.is_distinct && known.iter().filter_map(Receipt::key).any(|key| !key.is_distinct);
+        stale.has_changed_receipt |= known.iter().filter_map(Receipt::key).any(|key| key.with_flags_of(line) != key);
         self.withdraw_copies(profile, key, &own)?;
         let is_new = self.count_record(id, profile, record)?;
         if is_new && known.is_none() && may_have_aged { Err(Refusal::KeyExpired) } else { Ok(is_new) }
@@ -314,18 +306,15 @@ impl PastRecord {
             (PastEntry::None | PastEntry::Total(_), None) => return None,
         };
 
-        let role = match OrderRole::of(identity.key, self.order.as_deref()) {
-            OrderRole::Report if self.waits_until.is_some() => OrderRole::WaitingReport,
-            role => role,
-        };
+        let role = OrderRole::of(identity.is_of_call.then_some(identity.key), self.order.as_deref());
+        let role = if self.waits_until.is_some() { role.waiting() } else { role };
         Some(KeyedLine { identity, mark, role, amount, is_distinct: self.is_distinct, is_outranked: false })
     }
 
     /// Returns the period of the records with an id that an exported summary counts; `None` for any other line.
     pub(super) fn period_of_summary(&self) -> Option<KeyedPeriod> {
-        let span = self.summarized_period.filter(|_| !self.is_deleted)?;
-        let route = Route::Export(self.export.map(|export| export.exporter));
-        Some(KeyedPeriod { route, has_order: false, span })
+        let period = self.summarized_period.filter(|_| !self.is_deleted)?;
+        Some(KeyedPeriod { route: Route::of_export(self.export), has_order: false, period })
     }
 }
 
@@ -420,7 +409,7 @@ impl InteractionHistory {
     /// # Errors
     /// The profile may have one of those records from another route, and the sender has not said that the summary `is_distinct`.
     pub(super) fn add_summarized_period(&mut self, period: KeyedPeriod, is_distinct: bool) -> Result<(), Refusal> {
-        if !is_distinct && self.keyed_periods().any(|own| own.may_repeat(&period)) {
+        if !is_distinct && self.may_repeat(self.keyed_periods(), period) {
             return Err(Refusal::KeyInSummary);
         }
         self.expired_keys.get_or_insert_default().add(period);
@@ -434,11 +423,11 @@ impl InteractionHistory {
             own.is_some_and(|own| own.is_same_reading(export)) && !receipt.is_outranked()
         };
         let as_call = |(digest, receipt): (u64, Receipt)| {
-            let KeyedLine { identity, mark, role, amount, .. } = receipt.key()?;
+            let KeyedLine { identity, mark, role, .. } = receipt.key()?;
             let feeds = self.feeds_of_line(digest, &receipt);
             Some(KeyedCall {
                 role,
-                caller: if identity.is_of_page { Caller::Page(amount) } else { Caller::Server },
+                is_of_page: identity.is_of_page,
                 is_exported: true,
                 ..KeyedCall::new(identity.key, receipt.at(), mark, &feeds)
             })
@@ -462,12 +451,12 @@ impl Profile {
         at: Timestamp,
         now: Timestamp,
     ) -> Result<(), Refusal> {
-        let call = KeyedPeriod::of_record(Route::Call, OrderRole::of(key, order), at);
+        let call = KeyedPeriod::of_call(OrderRole::of(Some(key), order), at);
 
         // With a short history, the day after a period includes the present, whose calls repeat nothing.
-        let is_recent = |period: &KeyedPeriod| period.span.until <= at && now.since_ms(at) <= SAME_CALL_MS;
+        let is_recent = |expired: &KeyedPeriod| expired.period.span.until <= at && now.since_ms(at) <= SAME_CALL_MS;
         let mut periods = self.interactions.iter().flat_map(|history| history.expired_periods());
-        if periods.any(|period| period.may_repeat(&call) && !is_recent(&period)) {
+        if periods.any(|period| period.may_repeat(&call, |_| false) && !is_recent(&period)) {
             return Err(Refusal::BackdatedCall);
         }
         Ok(())

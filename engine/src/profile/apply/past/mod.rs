@@ -163,8 +163,8 @@ impl<L: StateReader> Draft<'_, L> {
         let known = profile.receipts_mut().get(record.digest, record.at);
         let mut receipt = known.clone().unwrap_or_else(|| record.receipt(now));
         let at = receipt.effects.as_ref().map_or(record.counts_at(now), |effects| effects.at);
-        if let Some(line) = receipt.effects.as_mut().and_then(|effects| effects.key.as_mut()) {
-            line.is_distinct |= record.is_distinct;
+        if let Some((effects, line)) = receipt.effects.as_mut().zip(known.as_ref().and_then(|_| record.key(at))) {
+            effects.key = effects.key.map(|key| key.with_flags_of(line));
         }
 
         let mut is_new = false;
