@@ -580,13 +580,15 @@ impl Sender<'_> {
                 "cannot be merged: it was merged into another customer; do not resend the message, but call POST \
                  /api/v1/profiles/{customerId}/merge, whose error names that customer",
             )),
-            Some(Error::Unmergeable(reason @ Unmergeable::KeyExpired)) => {
-                let route = format!("POST /api/v1/profiles/{{customerId}}/merge with \"from\": {:?}", from.0);
-                Err(Problem::invalid(
-                    "/previousId",
-                    format!("cannot be merged: {reason}; for \"distinct\", call {route}"),
-                ))
-            }
+            // A message cannot say `distinct`, and its error is shortened.
+            Some(Error::Unmergeable(Unmergeable::KeyExpired)) => Err(Problem::invalid(
+                "/previousId",
+                format!(
+                    "may share a record with userId whose id has expired; if it does not, call POST \
+                     /api/v1/profiles/{{customerId}}/merge with \"distinct\": true and \"from\": {:?}",
+                    from.0
+                ),
+            )),
             Some(Error::Unmergeable(reason)) => {
                 Err(Problem::invalid("/previousId", format!("cannot be merged: {reason}")))
             }

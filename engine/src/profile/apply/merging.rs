@@ -97,8 +97,8 @@ pub enum Unmergeable {
     RefusedExport(MergeSide),
     /// One profile has a line, and the other has a copy of its record that cannot count in its place.
     #[error(
-        "one profile has an imported line, and the other has a record with the same id that comes from a page or differs in \
-         its orderId; import that line again with \"deleted\": true, and then merge; until then, send opt-outs to both ids"
+        "one profile has a line with the id of the other one's call, but the call is from a page or differs in its orderId; \
+         correct that line (see \"Copies that differ\" in the reference of history); until then, send opt-outs to both ids"
     )]
     CopiesDiffer,
     /// The two profiles may have the same record, whose key has aged in one of them.
