@@ -8,7 +8,7 @@ use crate::profile::ledger::readings::Export;
 use crate::profile::ledger::record_keys::{KeyedLine, OrderRole, SAME_CALL_MS};
 use crate::time::{Span, Timestamp};
 
-/// The number of periods from which further exports share theirs.
+/// The length of a full list of periods. Any further export is then added to the period of [`Route::AnyExport`].
 const PERIODS_MAX: usize = 16;
 
 /// The route by which a record with a key has reached its profile.

@@ -38,7 +38,7 @@ pub(crate) struct Receipt {
     pub(crate) settled: Vec<MetricVersion>,
     /// `None` once the import is older than the tenant's history.
     pub(crate) effects: Option<Effects>,
-    /// What remains of the key in `effects`, for the line of a file that counts.
+    /// The key of a file's line, which the receipt keeps after it has lost its `effects`. `None` if the line counts nowhere.
     pub(crate) old_key: Option<FileKey>,
 }
 

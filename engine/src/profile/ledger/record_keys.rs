@@ -350,7 +350,7 @@ impl InteractionHistory {
         self.expired_keys.iter().flat_map(|expired| expired.iter())
     }
 
-    /// Returns true if one of the `periods` of this profile may have a record in common with `more`.
+    /// Returns true if `more` may have a record in common with one of the `periods`, which are those of this profile.
     pub(crate) fn may_repeat(&self, mut periods: impl Iterator<Item = KeyedPeriod>, more: KeyedPeriod) -> bool {
         let has_merged = |exporter| {
             let ids = Vec::from_iter(self.merges.joined().map(|arrival| &arrival.from));
