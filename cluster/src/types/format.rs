@@ -4,7 +4,7 @@
 ///
 /// Until 0.2.0 is released, raise it with every change of a stored or sent format (CONTRIBUTING.md). After that it stays:
 /// a release reads the old encodings, and raises the [feature level](proffer_engine::level::Level) instead (docs/adr/0073).
-pub const FORMAT: u8 = 82;
+pub const FORMAT: u8 = 83;
 
 /// The instructions that an error gives for a data directory, a backup or a peer that has an older format.
 pub(crate) const MIGRATION: &str = "The catalog, profiles and opt-outs move by export and import. \

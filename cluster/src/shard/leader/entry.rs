@@ -480,6 +480,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         | Refusal::CopyOfPage
         | Refusal::WaitingCopy
         | Refusal::BackdatedCall
+        | Refusal::RepeatsOldLine
         | Refusal::KeyExpired
         | Refusal::KeyInSummary
         | Refusal::NeedsSingleRows

@@ -266,6 +266,12 @@ pub enum Refusal {
          the call may repeat one of them; if it has not counted yet, import it as history with \"distinct\": true"
     )]
     BackdatedCall,
+    /// A call has the key of a line that counts, and that can no longer be withdrawn.
+    #[error(
+        "the call's key is the id of an imported record, which has counted and can no longer be replaced (historySeconds \
+         or factBytes); if the call is another record, send it with another key"
+    )]
+    RepeatsOldLine,
     /// A line with an id may repeat a record whose key has aged.
     #[error(
         "a line for this customer has an id and may repeat another record, but the ids of that time have expired \

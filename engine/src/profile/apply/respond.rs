@@ -224,9 +224,13 @@ impl<L: StateReader> Draft<'_, L> {
         // An impression that names its proposition keeps it, so later outcomes of that proposition never imply one.
         let is_shown =
             respond.outcome == IMPRESSION || named_outcomes(profile, respond).any(|known| known.outcome == IMPRESSION);
+
+        // An old exported line may have counted the implied impression already.
+        let implied = respond.keyed_implied(self.now()).filter(|_| !is_shown);
+        let is_shown = is_shown || implied.as_ref().is_some_and(|implied| profile.has_old_line_of(implied));
         let fact = if is_shown { respond.fact(self.origin(), at) } else { respond.implying_fact(self.origin(), at) };
 
-        let implied = respond.keyed_implied(self.now()).filter(|_| !is_shown && !answer.repeat);
+        let implied = implied.filter(|_| !is_shown && !answer.repeat);
         let has_line = self.withdraw_lines_of(profile, implied.as_ref())?;
         let joined = self.add_outcome(id, profile, fact, answer);
         profile.interactions.get_or_insert_default().note_call(implied.filter(|_| has_line || joined.has_implied));

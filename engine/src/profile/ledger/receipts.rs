@@ -13,7 +13,7 @@ use crate::profile::command::past::Total;
 use crate::profile::ledger::expired_keys::KeyedPeriod;
 use crate::profile::ledger::facts::Fact;
 use crate::profile::ledger::readings::{Export, Readings};
-use crate::profile::ledger::record_keys::{KeyedLine, MetricVersion, RecordKey};
+use crate::profile::ledger::record_keys::{Identity, KeyedLine, MetricVersion, OrderRole, RecordKey};
 use crate::profile::packed::derived::Derived;
 use crate::profile::packed::impressions::Impressions;
 use crate::profile::state::metrics::Feed;
@@ -36,17 +36,21 @@ pub(crate) struct Receipt {
     pub(crate) content: Option<u32>,
     /// The metrics that count the record and cannot take it back.
     pub(crate) settled: Vec<MetricVersion>,
-    /// `None` once the import is older than the tenant's history.
+    /// `None` once the import is older than the tenant's history, or the profile has had no room for them.
     pub(crate) effects: Option<Effects>,
-    /// The key of a file's line, which the receipt keeps after it has lost its `effects`. `None` if the line counts nowhere.
-    pub(crate) old_key: Option<FileKey>,
+    /// Present once a line that has an id, and counts somewhere, has lost its `effects`.
+    pub(crate) old_line: Option<OldLine>,
 }
 
-/// The key of a line that no export has written. Two lines with one `id` have different digests if only one has an `orderId`.
+/// The fields by which a profile recognizes the copies of a line that it can no longer withdraw. See [`KeyedLine`].
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
-pub(crate) struct FileKey {
-    pub(crate) key: RecordKey,
-    pub(crate) has_order: bool,
+pub(crate) struct OldLine {
+    pub(crate) identity: Identity,
+    pub(crate) role: OrderRole,
+    pub(crate) is_distinct: bool,
+    pub(crate) export: Option<Export>,
+    /// The time of an exported call, whose key can be used again after a day. `None` for the `id` of a line.
+    pub(crate) call_at: Option<Timestamp>,
 }
 
 /// The changes that an imported record has made to its profile.
@@ -155,7 +159,7 @@ impl Batch {
             caps: Vec::new(),
             feeds: Vec::new(),
         };
-        Receipt { content: None, settled: Vec::new(), effects: Some(effects), old_key: None }
+        Receipt { content: None, settled: Vec::new(), effects: Some(effects), old_line: None }
     }
 
     /// Returns an empty batch and an impression from which `digest` and `receipt` follow exactly; `None` if there is none.
@@ -193,7 +197,7 @@ impl Receipt {
 
     /// Returns the key under which the table lists this receipt.
     fn listed_key(&self) -> Option<RecordKey> {
-        self.key().map(|line| line.identity.key).or(self.old_key.map(|old| old.key))
+        self.key().map(|line| line.identity.key).or(self.old_line.map(|old| old.identity.key))
     }
 
     /// Returns true if another copy of the record counts in place of this line.
@@ -220,10 +224,11 @@ impl Effects {
         self.key.filter(|line| !line.role.has_order()).map(|_| hash)
     }
 
-    /// Returns the key of a file's line that counts somewhere.
-    pub(crate) fn file_key(&self) -> Option<FileKey> {
-        let line = self.key.filter(|_| self.export.is_none() && self.counts())?;
-        Some(FileKey { key: line.identity.key, has_order: line.role.has_order() })
+    /// Returns what the receipt keeps in place of these effects; `None` unless the line has a key and counts somewhere.
+    pub(crate) fn old_line(&self) -> Option<OldLine> {
+        let KeyedLine { identity, role, is_distinct, .. } = self.key.filter(|_| self.counts())?;
+        let call_at = identity.is_of_call.then_some(self.at);
+        Some(OldLine { identity, role, is_distinct, export: self.export, call_at })
     }
 
     /// Returns the period of the line; `None` unless it has a key and counts somewhere.
@@ -311,21 +316,8 @@ impl Receipts {
 
     /// Returns true if `other` has the record of one of these lines, and can no longer undo it. O(receipts of `other` · log).
     pub(crate) fn share_old_line(&self, other: &Receipts) -> bool {
-        let is_shared = |(digest, receipt): (u64, Receipt)| {
-            self.all_of(digest).next().is_some()
-                || receipt.old_key.is_some_and(|old| self.copies_of(old).next().is_some())
-        };
         let mut old = other.indexed().filter(|(_, receipt)| receipt.effects.is_none() && receipt.content.is_some());
-        !self.is_empty() && old.any(is_shared)
-    }
-
-    /// Returns the receipts of the lines of files that have the id of `line`, and have an `orderId` only if it has none.
-    pub(crate) fn copies_of(&self, line: FileKey) -> impl Iterator<Item = Receipt> {
-        let copy = FileKey { has_order: !line.has_order, ..line };
-        let receipts = self.with_key(line.key).map(|(_, receipt)| receipt);
-        receipts.filter(move |receipt| {
-            receipt.old_key.or(receipt.effects.as_ref().and_then(Effects::file_key)) == Some(copy)
-        })
+        !self.is_empty() && old.any(|(digest, _)| self.all_of(digest).next().is_some())
     }
 
     /// Returns the distinct keys of the lines, sorted.
@@ -341,6 +333,11 @@ impl Receipts {
         let rest = &keys[keys.partition_point(|(known, _)| *known < key)..];
         let digests = rest.chunk_by(PartialEq::eq).map(|equal| equal[0]).take_while(move |(known, _)| *known == key);
         digests.flat_map(|(_, digest)| self.all_of(digest).map(move |receipt| (digest, receipt)))
+    }
+
+    /// Returns the digest and the identifying fields of each line with this key that can no longer be withdrawn.
+    pub(crate) fn old_lines(&self, key: RecordKey) -> impl Iterator<Item = (u64, OldLine)> {
+        self.with_key(key).filter_map(|(digest, receipt)| Some((digest, receipt.old_line?)))
     }
 
     /// Returns the time and the key of each line that has one. O(receipts).

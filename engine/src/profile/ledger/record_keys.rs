@@ -221,6 +221,10 @@ impl OrderRole {
         self
     }
 
+    pub(crate) fn is_refund(self) -> bool {
+        matches!(self, OrderRole::Refund { .. })
+    }
+
     pub(crate) fn has_order(self) -> bool {
         self != OrderRole::None
     }
@@ -372,7 +376,13 @@ impl InteractionHistory {
         let mut by_record = BTreeMap::<_, VecDeque<Identity>>::new();
         let lines = self.receipts.keyed_lines().filter(|(_, line)| !line.is_outranked);
         let lines = lines.map(|(at, line)| (at, line.mark, line.identity));
-        let calls = self.call_keys.0.iter().map(|call| (call.at, call.mark, call.identity()));
+
+        // A line whose receipt was reduced for lack of room has the key of a call too, but its id names one record for good.
+        let line_id = |call: &KeyedCall| {
+            let mut identities = self.receipts.old_lines(call.key).map(|(_, old)| old.identity);
+            identities.find(|identity| call.is_exported && !identity.is_of_call)
+        };
+        let calls = self.call_keys.0.iter().map(|call| (call.at, call.mark, line_id(&call).unwrap_or(call.identity())));
 
         for (at, mark, identity) in calls.chain(lines) {
             by_record.entry((period_of(at).from, mark)).or_default().push_back(identity);

@@ -2,6 +2,8 @@
 //!
 //! Law: the call, import or merge that would bring them together is refused, unless its sender says that they are distinct.
 
+use std::time::Duration;
+
 use axum::http::Request;
 use proffer_fuzz::soak_or;
 use serde_json::{Value, json};
@@ -192,13 +194,155 @@ async fn an_outcome_from_the_time_of_an_expired_line_is_refused_and_a_later_one_
     shop.set_quotas(json!({"historySeconds": 60})).await;
     let time = now(&shop);
     shop.import(json!({"history": [VIEW.line("ann", &time)]})).await;
-    shop.node.clock.advance(std::time::Duration::from_secs(90));
+    shop.node.clock.advance(Duration::from_secs(90));
 
     let view = |key, time| with(VIEW.fields("ann"), json!({"idempotencyKey": key, "timestamp": time}));
     shop.post("respond", view("later", now(&shop))).await;
     let problem = shop.refused("POST", "respond", view("m2", time)).await;
     assert!(problem.contains("distinct"), "{problem}");
     assert_eq!(counts(&shop).await, [2, 0, 0]);
+}
+
+/// Sends the view and the purchase as calls without a `timestamp`. Returns whether each was accepted.
+async fn send_undated(shop: &Shop) -> [bool; 2] {
+    let view = with(VIEW.fields("ann"), json!({"idempotencyKey": "m2"}));
+    let purchase = with(PURCHASE.fields("ann"), json!({"idempotencyKey": "m1"}));
+    [attempt(shop, "respond", view, 400).await, attempt(shop, "events", purchase, 400).await]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_without_a_time_is_refused_if_it_has_the_id_of_an_expired_line() {
+    for route in [Route::Line, Route::Export] {
+        let shops = [open().await, open().await];
+        let [old, new] = &shops;
+        let file = json!({"history": [VIEW.line("ann", &now(old)), PURCHASE.line("ann", &now(old))]});
+        old.import(file.clone()).await;
+        new.import(if route == Route::Line { file } else { export_as(old, "old", "ann").await }).await;
+
+        new.set_quotas(json!({"historySeconds": 60})).await;
+        for seconds in [90, 3 * 86_400] {
+            new.node.clock.advance(Duration::from_secs(seconds));
+            assert_eq!(send_undated(new).await, [false, false], "{route:?} {seconds}");
+            assert_eq!(counts(new).await, [1, 0, 10]);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_key_of_an_expired_exported_call_is_free_again_after_a_day() {
+    let [old, new] = [open().await, open().await];
+    VIEW.send(&old, "ann").await;
+    PURCHASE.send(&old, "ann").await;
+    new.import(export_as(&old, "old", "ann").await).await;
+    new.set_quotas(json!({"historySeconds": 60})).await;
+
+    new.node.clock.advance(Duration::from_secs(90));
+    assert_eq!(send_undated(&new).await, [false, false]);
+
+    new.node.clock.advance(2 * DAY);
+    assert_eq!(send_undated(&new).await, [true, true]);
+    assert_eq!(counts(&new).await, [2, 0, 20]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_call_with_the_id_of_an_expired_line_comes_neither_by_a_merge_nor_in_an_export() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
+    new.import(json!({"history": [PURCHASE.line("ann", "2026-05-01")]})).await;
+    age(&shops).await;
+
+    PURCHASE.send(new, "lead").await;
+    assert!(!try_to_merge(new, json!({})).await);
+
+    PURCHASE.send(old, "ann").await;
+    assert!(!deliver(new, (old, "old"), (Route::Export, "ann"), "").await);
+    assert_eq!(counts(new).await[2], 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distinct_line_lets_the_call_of_another_order_pass_after_its_expiry_too() {
+    let shops = [open().await];
+    let [shop] = &shops;
+    let line = with(PURCHASE.line("ann", "2026-05-01"), json!({"orderId": "7", "distinct": true}));
+    shop.import(json!({"history": [line]})).await;
+    age(&shops).await;
+
+    shop.post("events", with(PURCHASE.fields("ann"), json!({"idempotencyKey": "m1", "orderId": "8"}))).await;
+    assert_eq!(counts(shop).await[2], 20);
+}
+
+/// Moves Ann to a new tenant, with so many more lines that it cannot keep the details that would undo them. Returns the export.
+async fn move_into_a_small_quota(old: &Shop, new: &Shop) -> Value {
+    let view = |number| json!({"customerId": "ann", "offerId": "kit", "outcome": "impression", "idempotencyKey": format!("n{number}")});
+    for number in 0..200 {
+        old.post("respond", view(number)).await;
+    }
+
+    let history = export_as(old, "old", "ann").await;
+    new.set_quotas(json!({"factBytes": 20_000})).await;
+    new.import(history.clone()).await;
+    history
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_copy_of_a_line_counts_after_its_details_were_dropped_for_lack_of_room() {
+    for route in [Route::Line, Route::Call] {
+        let shops = [open().await, open().await, open().await];
+        let [old, new, third] = &shops;
+        let time = if route == Route::Line { "2026-05-20".to_owned() } else { now(old) };
+        deliver(old, (old, ""), (route, "ann"), &time).await;
+        move_into_a_small_quota(old, new).await;
+        third.import(export_as(new, "new", "ann").await).await;
+
+        PURCHASE.send(new, "lead").await;
+        assert!(!try_to_merge(new, json!({})).await, "{route:?}");
+        assert!(!deliver(new, (old, ""), (Route::CallWithOrder, "ann"), &now(new)).await, "{route:?}");
+
+        for shop in [new, third] {
+            deliver(shop, (old, ""), (Route::Call, "ann"), &now(shop)).await;
+            assert_eq!(counts(shop).await[2], 10, "{route:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_profile_without_the_details_of_its_lines_takes_their_repeats_and_an_opt_out() {
+    let [old, new] = [open().await, open().await];
+    let line = |order| with(PURCHASE.line("ann", "2026-05-20"), json!({"orderId": order}));
+    old.import(json!({"history": [line("7"), line("8")]})).await;
+    let opt_out = json!({"customerId": "ann", "offerId": "bike", "outcome": "opt_out", "idempotencyKey": "m3"});
+    old.post("respond", opt_out.clone()).await;
+
+    let history = move_into_a_small_quota(&old, &new).await;
+    new.import(history).await;
+    new.post("respond", opt_out).await;
+    assert_eq!(counts(&new).await, counts(&old).await);
+    assert_eq!(new.get("profiles/ann").await["optOuts"].as_array().map(Vec::len), Some(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_id_of_a_line_outlasts_its_details_and_its_record() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
+    old.import(json!({"history": [VIEW.line("ann", "2026-05-20"), PURCHASE.line("ann", "2026-05-20")]})).await;
+    move_into_a_small_quota(old, new).await;
+    assert_eq!(send_undated(new).await, [false, false]);
+
+    age(&shops).await;
+    assert_eq!(send_undated(new).await, [false, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_metric_that_an_outranked_line_has_filled_stays_filled_without_the_details_of_that_line() {
+    let [old, new] = [open().await, open().await];
+    PURCHASE.send(&old, "ann").await;
+    PURCHASE.send(&new, "ann").await;
+    new.import(json!({"behavioral-metrics": [{"name": "purchases", "events": ["Order Completed"]}]})).await;
+    move_into_a_small_quota(&old, &new).await;
+
+    new.set_quotas(json!({"factBytes": 100_000})).await;
+    new.import(json!({"history": [PURCHASE.line("ann", &now(&new))]})).await;
+    assert_eq!(new.get("profiles/ann").await["metrics"]["purchases"], 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! Counts a record once if it arrives as a live call, as a line and in exports (docs/adr/0084).
 //!
 //! The copy with the highest rank counts. Any other line keeps its receipt, and counts only in the metrics that lack the record.
+//! An *old* line has lost the details that would withdraw it, through age or for lack of room. Its later copies are refused.
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::collections::SortDyn;
@@ -13,7 +14,7 @@ use crate::profile::command::past::{PastEntry, PastRecord};
 use crate::profile::ledger::expired_keys::{KeyedPeriod, Route};
 use crate::profile::ledger::facts::{Claim, Fact, Message, Order};
 use crate::profile::ledger::readings::Export;
-use crate::profile::ledger::receipts::{Effects, FileKey, Receipt, Stored};
+use crate::profile::ledger::receipts::{Effects, OldLine, Receipt, Stored};
 use crate::profile::ledger::record_keys::{
     Identity, KeyedCall, KeyedLine, Mark, MetricVersion, OrderRole, RecordKey, SAME_CALL_MS,
 };
@@ -81,6 +82,20 @@ impl RecordCopy {
         }
     }
 
+    fn of_old_line((digest, line): (u64, OldLine)) -> Self {
+        RecordCopy {
+            sender: line.export.map_or(Sender::File, Sender::Export),
+            at: line.call_at.unwrap_or(Timestamp(0)),
+            digest: Some(digest),
+            identity: line.identity,
+            role: line.role,
+            amount: None,
+            is_outranked: false,
+            is_distinct: line.is_distinct,
+            metrics: Vec::new(),
+        }
+    }
+
     /// Returns true if two copies with the same key stand for one record, and nothing but that key shows it.
     fn is_same_record(&self, other: &RecordCopy) -> bool {
         let are_calls = self.identity.is_of_call && other.identity.is_of_call;
@@ -105,6 +120,11 @@ impl RecordCopy {
         let (lower, higher) = if self.rank() < other.rank() { (self, other) } else { (other, self) };
         let are_distinct = (self.is_distinct || other.is_distinct) && lower.check_gives_way(higher).is_err();
         !(are_apart || is_reused || are_of_orders || are_distinct) && self.role.needs_key_to_match(other.role)
+    }
+
+    /// Returns true if this live call stands for the same record as an exported `line` with its key, whose receipt was dropped.
+    fn repeats_forgotten(&self, line: &KeyedCall) -> bool {
+        RecordCopy { sender: Sender::File, ..RecordCopy::of_call(line) }.is_same_record(self)
     }
 
     /// Returns a value by which the copy that must count is the greatest. A later export outranks an earlier one.
@@ -145,15 +165,15 @@ impl RecordCopy {
 
 impl CallsByKey {
     /// O(calls · log).
-    pub(super) fn of(profile: &Profile) -> Self {
-        let mut calls = Vec::from_iter(profile.interactions.iter().flat_map(|history| history.call_keys.0.iter()));
+    pub(super) fn of(history: &InteractionHistory) -> Self {
+        let mut calls = Vec::from_iter(history.call_keys.0.iter());
         calls.sort_dyn_by_key(|call| call.key);
         CallsByKey(calls)
     }
 
-    fn with_key(&self, key: RecordKey) -> impl Iterator<Item = RecordCopy> {
+    fn with_key(&self, key: RecordKey) -> impl Iterator<Item = &KeyedCall> {
         let rest = self.0.iter().skip(self.0.partition_point(|call| call.key < key));
-        rest.take_while(move |call| call.key == key).map(RecordCopy::of_call)
+        rest.take_while(move |call| call.key == key)
     }
 }
 
@@ -179,6 +199,7 @@ impl<L: StateReader> Draft<'_, L> {
         let known = history.receipts.get(record.digest, record.at);
         let mut others = history.copies_of(key, calls);
         others.retain(|other| other.digest != own.digest && other.is_same_record(&own));
+        let has_old_copy = history.has_old_copy_of(&own);
 
         // An old receipt no longer says whether its line was outranked.
         let is_old = known.as_ref().is_some_and(|known| known.effects.is_none());
@@ -191,12 +212,12 @@ impl<L: StateReader> Draft<'_, L> {
         if !is_counted && others.iter().any(|other| other.outranks(&own) && !is_corrected(other)) {
             others.iter().filter(|other| other.outranks(&own)).try_for_each(|winner| own.check_gives_way(winner))?;
             stale.has_changed_receipt |= known.is_none();
-            return Ok(history.count_outranked(record, known, &others, self.now()));
+
+            let counted = history.metrics_of_copies(&own, &others);
+            return Ok(history.count_outranked(record, known, &counted, self.now()));
         }
 
         let period = KeyedPeriod::of_line(record.export, line, at);
-        let file_key = FileKey { key, has_order: line.role.has_order() };
-        let has_old_copy = history.receipts.copies_of(file_key).any(|copy| copy.effects.is_none());
         let may_have_aged =
             (has_old_copy || history.may_repeat(history.expired_periods(), period)) && !record.is_distinct;
         match &known {
@@ -216,13 +237,14 @@ impl<L: StateReader> Draft<'_, L> {
     /// Withdraws the lines of a `call` that is about to count. Returns true if it has any. O(log receipts) if it has none.
     ///
     /// # Errors
-    /// One of the lines would lose something by giving way to the call.
+    /// One of the lines can no longer be withdrawn, or would lose something by giving way to the call.
     pub(in crate::profile::apply) fn withdraw_lines_of(
         &mut self,
         profile: &mut Profile,
         call: Option<&KeyedCall>,
     ) -> Result<bool, Refusal> {
         match call.filter(|_| !profile.receipts_mut().is_empty()) {
+            Some(call) if profile.has_old_line_of(call) => Err(Refusal::RepeatsOldLine),
             Some(call) => self.withdraw_copies(profile, call.key, &RecordCopy::of_call(call)),
             None => Ok(false),
         }
@@ -247,8 +269,9 @@ impl<L: StateReader> Draft<'_, L> {
     /// # Errors
     /// One of those lines would lose something by giving way.
     pub(in crate::profile::apply) fn rank_copies(&mut self, profile: &mut Profile) -> Result<(), Unmergeable> {
-        let keys = profile.receipts_mut().keys();
-        let calls = if keys.is_empty() { CallsByKey::default() } else { CallsByKey::of(profile) };
+        let history = profile.interactions.get_or_insert_default();
+        let keys = history.receipts.keys();
+        let calls = if keys.is_empty() { CallsByKey::default() } else { CallsByKey::of(history) };
 
         for key in keys {
             let mut copies = profile.interactions.get_or_insert_default().copies_of(key, &calls);
@@ -326,7 +349,43 @@ impl InteractionHistory {
             let effects = receipt.effects?;
             Some(RecordCopy::of_line((digest, effects.export), effects.at, effects.key?, &feeds))
         });
-        calls.with_key(key).chain(lines).collect()
+        calls.with_key(key).map(RecordCopy::of_call).chain(lines).collect()
+    }
+
+    /// Returns true if another line that can no longer be withdrawn stands for the same record as `copy`. O(log receipts).
+    fn has_old_copy_of(&self, copy: &RecordCopy) -> bool {
+        let mut lines = self.receipts.old_lines(copy.identity.key).map(RecordCopy::of_old_line);
+        lines.any(|line| line.digest != copy.digest && line.is_same_record(copy))
+    }
+
+    /// Returns the keys of the exported lines whose receipts were dropped for lack of room. O(1) if there are none.
+    fn forgotten_lines(&self) -> impl Iterator<Item = KeyedCall> {
+        let keys = self.receipts.readings().have_forgotten().then(|| self.call_keys.0.iter());
+        keys.into_iter().flatten().filter(|call| call.is_exported)
+    }
+
+    /// Returns true if `other` has a copy of a line that this profile can no longer withdraw. O(keys · log).
+    pub(in crate::profile::apply) fn has_old_copy_in(&self, other: &InteractionHistory) -> bool {
+        if self.receipts.is_empty() {
+            return false;
+        }
+
+        let own_calls = CallsByKey::of(self);
+        let calls = CallsByKey::of(other);
+        let has_copy = |key| {
+            // A line that can still be withdrawn gives way to the key of a forgotten one.
+            let has_forgotten = own_calls.with_key(key).any(|call| call.is_exported);
+            let mut copies = other.copies_of(key, &calls);
+            copies.retain(|copy| copy.sender == Sender::Call || !has_forgotten);
+
+            copies.extend(other.receipts.old_lines(key).map(RecordCopy::of_old_line));
+            copies.iter().any(|copy| self.has_old_copy_of(copy))
+        };
+        let has_live_call = |line: KeyedCall| {
+            let mut live = calls.with_key(line.key).filter(|call| !call.is_exported);
+            live.any(|call| RecordCopy::of_call(call).repeats_forgotten(&line))
+        };
+        self.receipts.keys().into_iter().any(has_copy) || self.forgotten_lines().any(has_live_call)
     }
 
     /// Returns the digests of the exported lines that stand for the same imported record as the line of a file.
@@ -377,12 +436,23 @@ impl InteractionHistory {
         facts.flat_map(|fact| fact.feeds).collect()
     }
 
-    /// Counts an outranked line in the metrics that count none of the `others`. Returns true if there is such a metric.
+    /// Returns the metrics that count the record of `line` through the `others`, or through a line that can no longer be withdrawn.
+    fn metrics_of_copies(&self, line: &RecordCopy, others: &[RecordCopy]) -> Vec<MetricVersion> {
+        let mut metrics = Vec::from_iter(others.iter().flat_map(|other| other.metrics.iter().copied()));
+        for (digest, receipt) in self.receipts.with_key(line.identity.key) {
+            if receipt.old_line.is_some_and(|old| RecordCopy::of_old_line((digest, old)).is_same_record(line)) {
+                metrics.extend(receipt.settled);
+            }
+        }
+        metrics
+    }
+
+    /// Counts an outranked line in the metrics that have not `counted` its record. Returns true if there is such a metric.
     fn count_outranked(
         &mut self,
         record: &PastRecord,
         known: Option<Receipt>,
-        others: &[RecordCopy],
+        counted: &[MetricVersion],
         now: Timestamp,
     ) -> bool {
         let mut receipt = known.clone().unwrap_or_else(|| record.receipt(now));
@@ -390,10 +460,10 @@ impl InteractionHistory {
 
         // A refund counts only through its order.
         let is_refund = record.order.as_ref().is_some_and(|order| order.is_refund());
-        let is_counted = |feed: &&Feed| is_refund || others.iter().any(|other| other.metrics.contains(&feed.version()));
-        let counted = record.feeds.iter().filter(is_counted).filter(|feed| !receipt.has_fed(feed));
-        let counted = Vec::from_iter(counted.map(Feed::version));
-        receipt.settled.extend(counted);
+        let is_counted = |feed: &&Feed| is_refund || counted.contains(&feed.version());
+        let settled = record.feeds.iter().filter(is_counted).filter(|feed| !receipt.has_fed(feed));
+        let settled = Vec::from_iter(settled.map(Feed::version));
+        receipt.settled.extend(settled);
 
         let at = receipt.at();
         let is_new = self.fill_metrics(&PastRecord { entry: PastEntry::None, ..record.clone() }, &mut receipt, at, now);
@@ -462,14 +532,21 @@ impl Profile {
         Ok(())
     }
 
+    /// Returns true if a line that can no longer be withdrawn has counted the record of `call`.
+    /// O(log receipts) unless the profile has dropped the receipts of an export.
+    pub(in crate::profile::apply) fn has_old_line_of(&self, call: &KeyedCall) -> bool {
+        let Some(history) = self.interactions.as_ref().filter(|history| !history.receipts.is_empty()) else {
+            return false;
+        };
+        let own = RecordCopy::of_call(call);
+        let mut forgotten = history.forgotten_lines().filter(|line| line.key == call.key);
+        history.has_old_copy_of(&own) || forgotten.any(|line| own.repeats_forgotten(&line))
+    }
+
     /// Returns true if a call without an order repeats an exported line that no receipt can withdraw any more.
     /// O(1) unless the profile has dropped the receipts of an export.
     pub(in crate::profile::apply) fn has_forgotten_line(&self, key: Option<RecordKey>, at: Timestamp) -> bool {
-        let Some(history) = self.interactions.as_ref().filter(|history| history.receipts.readings().have_forgotten())
-        else {
-            return false;
-        };
-        let mut lines = history.call_keys.0.iter().filter(|call| call.is_exported);
+        let mut lines = self.interactions.iter().flat_map(|history| history.forgotten_lines());
         lines.any(|call| Some(call.key) == key && at.since_ms(call.at).abs() <= SAME_CALL_MS)
     }
 }

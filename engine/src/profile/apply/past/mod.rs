@@ -16,7 +16,7 @@ use crate::profile::command::past::{PastEntry, PastRecord, PastRecords, Total};
 use crate::profile::ledger::event_log::EventFact;
 use crate::profile::ledger::facts::{Fact, OrderFacts, Source};
 use crate::profile::ledger::readings::{Export, Progress};
-use crate::profile::ledger::receipts::{Effects, Guess, Receipt, Receipts, Stored};
+use crate::profile::ledger::receipts::{Effects, Guess, OldLine, Receipt, Receipts, Stored};
 use crate::profile::state::metrics::Feed;
 use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -50,7 +50,7 @@ impl<L: StateReader> Draft<'_, L> {
         let mut summaries = Vec::new();
         let mut periods = Vec::new();
         let has_keys = past.records.iter().any(|record| record.identity.is_some());
-        let calls = if has_keys { CallsByKey::of(&profile) } else { CallsByKey::default() };
+        let calls = profile.interactions.as_deref().filter(|_| has_keys).map(CallsByKey::of).unwrap_or_default();
         for record in &past.records {
             let twin = profile
                 .receipts_mut()
@@ -437,7 +437,7 @@ impl PastRecord {
             feeds: Vec::new(),
         };
         effects.note_caps(self, now);
-        Receipt { content: self.content, settled: Vec::new(), effects: Some(effects), old_key: None }
+        Receipt { content: self.content, settled: Vec::new(), effects: Some(effects), old_line: None }
     }
 }
 
@@ -451,7 +451,8 @@ impl Receipts {
         let readings = self.readings();
         let position = record.position.as_ref();
         let at = record.counts_at(now);
-        if !readings.may_have_forgotten(export, position, at) || self.get(record.digest, record.at).is_some() {
+        let has_effects = || self.get(record.digest, record.at).is_some_and(|receipt| receipt.effects.is_some());
+        if !readings.may_have_forgotten(export, position, at) || has_effects() {
             return Ok(false);
         }
 
@@ -572,7 +573,7 @@ impl InteractionHistory {
         }
     }
 
-    /// Drops the receipts of one reading. Their counts stay. O(receipts).
+    /// Drops the receipts of one reading, or reduces them to their ids. Their counts stay. O(receipts).
     fn forget_receipts(&mut self, export: Export) {
         let is_meant = |effects: &mut Effects| effects.export.is_some_and(|own| own.is_same_reading(export));
         if !self.receipts.indexed().filter_map(|(_, receipt)| receipt.effects).any(|mut effects| is_meant(&mut effects))
@@ -583,10 +584,16 @@ impl InteractionHistory {
         let mut latest = None;
         self.keep_keys_of(export);
         self.receipts.retain(|_, receipt| {
-            let Some(Effects { at, feeds, .. }) = receipt.effects.take_if(is_meant) else { return true };
-            feeds.iter().for_each(|feed| self.metrics.settle(feed));
-            latest = latest.max(Some(at));
-            false
+            let is_outranked = receipt.is_outranked();
+            let Some(effects) = receipt.effects.take_if(is_meant) else { return true };
+            effects.feeds.iter().for_each(|feed| self.metrics.settle(feed));
+            latest = latest.max(Some(effects.at));
+
+            // The key of a call is enough to recognize an exported call that counts, and an order recognizes its refunds.
+            let is_needed = |old: &OldLine| (!old.identity.is_of_call || is_outranked) && !old.role.is_refund();
+            receipt.old_line = effects.old_line().filter(is_needed);
+            receipt.settled.extend(effects.feeds.iter().map(Feed::version));
+            receipt.old_line.is_some()
         });
 
         self.receipts.readings_mut().forget(export, latest);
@@ -607,7 +614,7 @@ impl InteractionHistory {
         self.receipts.retain(|_, receipt| {
             if let Some(effects) = receipt.effects.take_if(|effects| is_old(effects)) {
                 own_orders.extend(effects.own_order());
-                receipt.old_key = effects.file_key();
+                receipt.old_line = effects.old_line();
                 if let Some(period) = effects.keyed_period() {
                     self.expired_keys.get_or_insert_default().add(period);
                 }
