@@ -297,5 +297,9 @@ pub const MOVED_ORDERS_PER_LINE: usize = 100;
 pub const EXPIRED_ORDERS_PER_EXPORT: usize = 32_768;
 /// Maximum number of `expiredOrders` with a hash in one line of an export.
 pub const EXPIRED_ORDERS_PER_LINE: usize = 1_024;
+/// Maximum number of hashes in the `expiredIds` of all summaries of one customer's export. Each summary has the same ones.
+pub const EXPIRED_IDS_PER_EXPORT: usize = 131_072;
+/// Maximum number of hashes in the `expiredIds` of one line. They must fit into one command.
+pub const EXPIRED_IDS_PER_LINE: usize = 16_384;
 /// Number of aliases that an import of history merges at the same time.
 pub const MERGES_AT_ONCE: usize = 64;

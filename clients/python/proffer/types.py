@@ -1805,6 +1805,7 @@ ListedPeriod = TypedDict(
     "ListedPeriod",
     {
         "from": str,
+        "hashes": NotRequired[list[str]],
         "onlyCalls": bool,
         "until": str,
     },

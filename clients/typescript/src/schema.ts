@@ -5306,6 +5306,7 @@ export interface components {
         };
         ListedPeriod: {
             from: string;
+            hashes?: string[];
             onlyCalls: boolean;
             until: string;
         };

@@ -24,7 +24,10 @@ use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::customers::export::instant_of;
 use crate::handlers::customers::moved_orders::{self, ListedMovedOrders};
 use crate::handlers::customers::profiles::{Rows, Values, rows};
-use crate::limits::{EXPIRED_ORDERS_PER_EXPORT, EXPIRED_ORDERS_PER_LINE, LISTED_BYTES_MAX, PROFILES_READ_AT_ONCE};
+use crate::limits::{
+    EXPIRED_IDS_PER_EXPORT, EXPIRED_IDS_PER_LINE, EXPIRED_ORDERS_PER_EXPORT, EXPIRED_ORDERS_PER_LINE, LISTED_BYTES_MAX,
+    PROFILES_READ_AT_ONCE,
+};
 use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::wire::history::expired_orders::{self, ListedExpiredOrder};
@@ -333,11 +336,15 @@ fn history<'a>(
     let records = records(catalog, profile, &stored, &mut keys);
     let waiting = waiting_claims(catalog, &stored, &mut keys);
 
-    // Each summary names the orders, because an import may get any of them alone.
+    // Each summary names the orders and the ids, because an import may get any of them alone.
     let expired = stored.interactions.as_ref().map(|history| history.orders_without_facts()).unwrap_or_default();
     let limit = EXPIRED_ORDERS_PER_LINE.min(EXPIRED_ORDERS_PER_EXPORT / summaries.len().max(1));
     let expired = expired_orders::write(&expired.shortened(limit));
-    let expired_ids = keys.expired(since).map(ListedPeriod::from);
+
+    let limit = EXPIRED_IDS_PER_LINE.min(EXPIRED_IDS_PER_EXPORT / summaries.len().max(1));
+    let ids = keys.summarized_ids(since).into_iter().take(limit);
+    let expired_ids = keys.expired(since).map(|period| ListedPeriod::new(period, ids));
+
     let summarize = |(index, (at, summary))| {
         let summary = Some(ListedSummary::of(catalog, summary)?);
         let expired_orders = Some(expired.clone());

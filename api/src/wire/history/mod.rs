@@ -134,6 +134,8 @@ record! {
         pub until: Name => "until",
         /// True if none of the records was imported from a file.
         pub only_calls: bool => "onlyCalls" = false,
+        /// Hashes of the ids of the records that were imported from a file.
+        pub hashes: Vec<Name> => "hashes" = Vec::new(),
     }
 }
 

@@ -5,9 +5,10 @@ use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::profile::ledger::expired_keys::IdPeriod;
-use proffer_engine::profile::ledger::record_keys::{Identity, RecordKey};
+use proffer_engine::profile::ledger::record_keys::{Identity, RecordKey, SummarizedId};
 use proffer_engine::time::Span;
 
+use crate::limits::EXPIRED_IDS_PER_LINE;
 use crate::wire::history::PastLine;
 use crate::wire::opt_outs::parse_time;
 
@@ -34,6 +35,9 @@ pub(crate) struct ListedPeriod {
     until: String,
     /// True if none of the records was imported from a file.
     only_calls: bool,
+    /// Hashes of the ids of the records that were imported from a file.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hashes: Vec<String>,
 }
 
 impl From<Option<Identity>> for ListedIdentity {
@@ -44,9 +48,10 @@ impl From<Option<Identity>> for ListedIdentity {
     }
 }
 
-impl From<IdPeriod> for ListedPeriod {
-    fn from(IdPeriod { span, has_only_calls }: IdPeriod) -> Self {
-        ListedPeriod { from: iso(span.from), until: iso(span.until), only_calls: has_only_calls }
+impl ListedPeriod {
+    pub(crate) fn new(IdPeriod { span, has_only_calls }: IdPeriod, ids: impl Iterator<Item = SummarizedId>) -> Self {
+        let hashes = ids.map(|id| id.to_string()).collect();
+        ListedPeriod { from: iso(span.from), until: iso(span.until), only_calls: has_only_calls, hashes }
     }
 }
 
@@ -85,4 +90,16 @@ pub(crate) fn summarized_period(line: &PastLine, faults: &mut Faults) -> Option<
         faults.add_at("expiredIds", "must be the period that the export has written, on a summary");
     }
     period.map(|span| IdPeriod { span, has_only_calls: given.only_calls })
+}
+
+/// Returns the ids in the `expiredIds` of a summary.
+pub(crate) fn summarized_ids(line: &PastLine, faults: &mut Faults) -> Vec<SummarizedId> {
+    let hashes = line.expired_ids.as_ref().map_or(&[][..], |given| &given.hashes);
+    let ids: Option<Vec<_>> = hashes.iter().map(|hash| SummarizedId::parse(&hash.0)).collect();
+
+    let ids = ids.filter(|ids| ids.len() <= EXPIRED_IDS_PER_LINE);
+    if ids.is_none() {
+        faults.add_at("expiredIds", "must have the hashes that the export has written");
+    }
+    ids.unwrap_or_default()
 }

@@ -51,7 +51,7 @@ pub(super) fn check_keys(source: Side<'_>, target: Side<'_>) -> Result<(), Unmer
     for ((_, one), (_, other)) in sides {
         let may_repeat = |period| one.expired_periods().any(|expired| expired.may_repeat(&period, has_merged));
         let has_period = one.expired_keys.is_some() && other.keyed_periods().any(may_repeat);
-        if has_period || one.receipts.share_old_line(&other.receipts) || one.has_old_copy_in(other) {
+        if has_period || one.receipts.share_old_line(&other.receipts) || one.has_old_copy_in(other, has_merged) {
             return Err(Unmergeable::KeyExpired);
         }
     }

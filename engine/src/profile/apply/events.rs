@@ -30,7 +30,7 @@ impl<L: StateReader> Draft<'_, L> {
         match event.order.as_deref() {
             Some(order) if self.repeats_erased_order(&profile, order)? => {}
             Some(order) => answer = self.record_order_event(&id, &mut profile, (event, order), at)?,
-            None if profile.has_forgotten_line(event.record_key, at) => answer.duplicate = true,
+            None if profile.has_forgotten_line(event.record_key, at, self.trust) => answer.duplicate = true,
             None => self.record_plain_event(&mut profile, event, at)?,
         }
         self.keep_answer(KeyKind::Event, &id, &event.idempotency, answer);

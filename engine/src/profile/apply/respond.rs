@@ -20,7 +20,7 @@ use crate::profile::ledger::facts::Claim;
 use crate::profile::ledger::offer_facts::{
     Evidence, Implied, OutcomeFact, OwnCount, PropositionFact, PropositionId, Review,
 };
-use crate::profile::ledger::record_keys::{KeyedCall, Mark, OrderRole};
+use crate::profile::ledger::record_keys::{KeyedCall, Mark, OrderRole, PAGE_DELAY_MAX_MS, SAME_CALL_MS};
 use crate::profile::records::{Dimensions, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::{Feed, Trigger};
 use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation};
@@ -58,7 +58,7 @@ impl<L: StateReader> Draft<'_, L> {
             None if respond.opt_out.is_some() && !self.has_room(&profile, Write::Reversal) => {
                 self.log_only(&id, respond)
             }
-            None if profile.has_forgotten_line(respond.record_key, self.now()) => {
+            None if profile.has_forgotten_line(respond.record_key, self.now(), self.trust) => {
                 Responded { duplicate: true, ..Responded::default() }
             }
             None => self.record(&id, &mut profile, respond)?,
@@ -537,9 +537,12 @@ impl Respond {
             Some(order) => Mark::of_fact(order.hash, Some(self.claim()), order.message.refund.as_ref()),
         };
 
+        let delay_max = if trust == Trust::Key { i64::MAX } else { PAGE_DELAY_MAX_MS };
+        let is_late = |sent_at: &Timestamp| (SAME_CALL_MS..=delay_max).contains(&at.since_ms(*sent_at));
         Some(KeyedCall {
             role: OrderRole::of(Some(key), self.order.as_deref()),
             is_of_page: trust != Trust::Key && self.outcome != IMPRESSION,
+            sent_at: self.client_time.filter(is_late),
             ..KeyedCall::new(key, at, mark, self.own_feeds())
         })
     }

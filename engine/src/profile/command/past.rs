@@ -23,7 +23,7 @@ use crate::profile::ledger::expired_orders::ExpiredOrders;
 use crate::profile::ledger::facts::{Basis, Claim, Order, OrderReport, Source};
 use crate::profile::ledger::readings::{Export, ExportPosition};
 use crate::profile::ledger::receipts::plain_digest;
-use crate::profile::ledger::record_keys::Identity;
+use crate::profile::ledger::record_keys::{Identity, SummarizedId};
 use crate::profile::records::{Dimensions, Uncounted};
 use crate::profile::state::metrics::{Feed, Tally, Trigger};
 use crate::profile::state::view::Instant;
@@ -31,8 +31,8 @@ use crate::profile::state::{Exposure, OutcomeRecord};
 use crate::time::{CalendarFrame, DAY_MS, Day, Span, Timestamp};
 use crate::value::Members;
 
-/// The number of a summary's expired orders that take as much room in a command as one record.
-const EXPIRED_ORDERS_PER_PART: usize = 16;
+/// The number of a summary's expired orders or ids that take as much room in a command as one record.
+const HASHES_PER_PART: usize = 16;
 
 /// One line of a history, with names resolved to keys.
 #[derive(Clone, Debug)]
@@ -129,7 +129,8 @@ impl PastRecords {
     /// Returns true if the command is small enough to take another record. O(records).
     pub fn has_room(&self) -> bool {
         let parts = |record: &PastRecord| {
-            1 + record.caps.len() + record.feeds.len() + record.summarized.listed().len() / EXPIRED_ORDERS_PER_PART
+            let hashes = record.summarized.listed().len() + record.summarized_ids.len();
+            1 + record.caps.len() + record.feeds.len() + hashes / HASHES_PER_PART
         };
         self.records.iter().map(parts).sum::<usize>() < PAST_PARTS_PER_COMMAND
     }
@@ -171,6 +172,8 @@ pub struct PastRecord {
     pub summarized: ExpiredOrders,
     /// For the summary of an export: the period of the records with an id that the export's summaries count.
     pub summarized_period: Option<IdPeriod>,
+    /// For the summary of an export: the ids of the imported lines among those records.
+    pub summarized_ids: Vec<SummarizedId>,
     /// The key by which a live call or another line is the same record; `None` for a line without an id.
     pub identity: Option<Identity>,
     /// True if the sender says that the line repeats none of the records for which it would be refused.
@@ -318,6 +321,7 @@ impl PastRecord {
             fixed_caps: Vec::new(),
             summarized: ExpiredOrders::default(),
             summarized_period: None,
+            summarized_ids: Vec::new(),
             identity: None,
             is_distinct: false,
             feeds,

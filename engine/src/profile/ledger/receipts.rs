@@ -200,6 +200,11 @@ impl Receipt {
         self.key().map(|line| line.identity.key).or(self.old_line.map(|old| old.identity.key))
     }
 
+    /// Returns the export whose summaries have named this id; `None` for the receipt of a line.
+    pub(crate) fn summary_of_id(&self) -> Option<Export> {
+        self.old_line?.export.filter(|export| export.kind == Export::SUMMARIES)
+    }
+
     /// Returns true if another copy of the record counts in place of this line.
     pub(crate) fn is_outranked(&self) -> bool {
         self.key().is_some_and(|line| line.is_outranked)

@@ -1,6 +1,6 @@
 //! The keys by which a profile recognizes one record in a live call, a line and an export (docs/adr/0084).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 use bincode::de::Decoder;
@@ -18,6 +18,7 @@ use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::expired_keys::{IdPeriod, KeyedPeriod, Route};
 use crate::profile::ledger::facts::{Basis, Claim, Fact, Order, OrderFacts, RefundId};
 use crate::profile::ledger::readings::Export;
+use crate::profile::ledger::receipts::OldLine;
 use crate::profile::packed::timed_log::{Timed, TimedLog};
 use crate::profile::state::InteractionHistory;
 use crate::profile::state::metrics::Feed;
@@ -32,8 +33,15 @@ const STEP_MAX: i64 = (1 << 22) - 1;
 const IS_EXPORTED: u32 = 1 << 22;
 const HAS_DETAILS: u32 = 1 << 23;
 
+/// The flags in the details of an encoded [`KeyedCall`].
+const IS_OF_PAGE: u8 = 1;
+const IS_LATE: u8 = 2;
+
 /// The time within which two systems get the same call. An idempotency key is unique for that long.
 pub(crate) const SAME_CALL_MS: i64 = DAY_MS;
+
+/// The longest delay that is believed of a page's outcome. With any `timestamp`, a page could get all older lines refused.
+pub(crate) const PAGE_DELAY_MAX_MS: i64 = 30 * DAY_MS;
 
 /// 16 bits of a hash of a record's id, and 32 bits of a hash of that id and the record's kind.
 /// It is the same in every tenant, and prints as 12 hex digits.
@@ -49,6 +57,14 @@ pub struct Identity {
     pub is_of_call: bool,
     /// True if the record comes from a page's call. That of an impression is not marked, because a page cannot make it worth less.
     pub is_of_page: bool,
+}
+
+/// The id of an imported line that an export's summaries count. It prints as its key, and then `-` and the hash of its order if it has one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct SummarizedId {
+    pub(crate) key: RecordKey,
+    /// A hash of the `orderId`.
+    order: Option<u32>,
 }
 
 /// A short hash of a stored record, by which an export finds its key among those of the same time.
@@ -84,6 +100,8 @@ pub(crate) struct KeyedCall {
     pub(crate) key: RecordKey,
     /// The time of the call's record. The log rounds it up to a step.
     pub(crate) at: Timestamp,
+    /// The `timestamp` of an outcome that has arrived more than a day after it. A file has the record at this time.
+    pub(crate) sent_at: Option<Timestamp>,
     /// The time at which an event leaves the window of its last metric. Otherwise [`Timestamp::FOREVER`].
     pub(crate) until: Timestamp,
     pub(crate) mark: Mark,
@@ -149,6 +167,45 @@ impl RecordKey {
 impl fmt::Display for RecordKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(formatter, "{byte:02x}"))
+    }
+}
+
+impl SummarizedId {
+    /// Returns `None` for a call, whose key is free again after a day, and for a refund, which its order identifies.
+    fn of(identity: Identity, role: OrderRole) -> Option<Self> {
+        let order = match role {
+            OrderRole::None => None,
+            OrderRole::Report { order, .. } => Some(order),
+            OrderRole::Refund { .. } => return None,
+        };
+        (!identity.is_of_call).then_some(SummarizedId { key: identity.key, order })
+    }
+
+    /// Parses the text that the id prints as; `None` for any other text.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (key, order) = match text.split_once('-') {
+            Some((key, order)) => (key, Some(u32::from_str_radix(order, 16).ok()?)),
+            None => (text, None),
+        };
+        Some(SummarizedId { key: RecordKey::parse(key)?, order })
+    }
+
+    /// Returns the line of this `export` that the id stands for, and a digest for its receipt. Digests sort like their keys.
+    pub(crate) fn old_line(self, export: Export) -> (u64, OldLine) {
+        let key = self.key.0.into_iter().fold(0, |number, byte| number << 8 | u64::from(byte));
+        let digest = key << 16 | u64::from(self.order.unwrap_or(0) as u16);
+
+        let identity = Identity { key: self.key, is_of_call: false, is_of_page: false };
+        let report = |order| OrderRole::Report { order, is_under_own_id: false, has_waited: false };
+        let role = self.order.map_or(OrderRole::None, report);
+        (digest, OldLine { identity, role, is_distinct: false, export: Some(export), call_at: None })
+    }
+}
+
+impl fmt::Display for SummarizedId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}", self.key)?;
+        self.order.iter().try_for_each(|order| write!(formatter, "-{order:08x}"))
     }
 }
 
@@ -266,6 +323,7 @@ impl KeyedCall {
         KeyedCall {
             key,
             at,
+            sent_at: None,
             until: Timestamp::FOREVER,
             mark,
             role: OrderRole::None,
@@ -282,7 +340,8 @@ impl KeyedCall {
     /// Returns the period of the call. `forgotten` is the export of the lines whose receipts the profile has dropped.
     fn period(&self, forgotten: Option<Export>) -> KeyedPeriod {
         let route = if self.is_exported { Route::of_export(forgotten) } else { Route::Call };
-        let period = IdPeriod { span: period_of(self.at), has_only_calls: !self.is_exported };
+        let span = period_of(self.at).with(&period_of(self.sent_at.unwrap_or(self.at)));
+        let period = IdPeriod { span, has_only_calls: !self.is_exported };
         KeyedPeriod { route, has_order: self.role.has_order_id(), period }
     }
 }
@@ -300,7 +359,8 @@ impl Timed for KeyedCall {
 
 impl Encode for KeyedCall {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        let has_details = self.role.has_order() || !self.metrics.is_empty() || self.is_of_page;
+        let flags = u8::from(self.is_of_page) * IS_OF_PAGE + u8::from(self.sent_at.is_some()) * IS_LATE;
+        let has_details = self.role.has_order() || !self.metrics.is_empty() || flags != 0;
         let details_flag = if has_details { HAS_DETAILS } else { 0 };
         let export_flag = if self.is_exported { IS_EXPORTED } else { 0 };
         let [_, head @ ..] = (details_flag | export_flag | step_of(self.at)).to_be_bytes();
@@ -309,9 +369,9 @@ impl Encode for KeyedCall {
         if has_details {
             let ends = self.until != Timestamp::FOREVER;
             let steps = ends.then(|| step_of(self.until).saturating_sub(step_of(self.at)));
-            (steps, self.role, self.is_of_page, &self.metrics).encode(encoder)?;
+            (steps, self.role, flags, &self.metrics).encode(encoder)?;
         }
-        Ok(())
+        self.sent_at.iter().try_for_each(|sent_at| step_of(*sent_at).encode(encoder))
     }
 }
 
@@ -325,9 +385,12 @@ impl<C> Decode<C> for KeyedCall {
             return Ok(KeyedCall { is_exported, ..KeyedCall::new(key, at, mark, []) });
         }
 
-        let (steps, role, is_of_page, metrics): (Option<u32>, _, _, _) = Decode::decode(decoder)?;
+        let (steps, role, flags, metrics): (Option<u32>, _, u8, _) = Decode::decode(decoder)?;
+        let sent_step = (flags & IS_LATE != 0).then(|| u32::decode(decoder)).transpose()?;
+        let sent_at = sent_step.map(|step| Timestamp(i64::from(step) << STEP_BITS));
+        let is_of_page = flags & IS_OF_PAGE != 0;
         let until = steps.map_or(Timestamp::FOREVER, |steps| at.plus_ms(i64::from(steps) << STEP_BITS));
-        Ok(KeyedCall { key, at, until, mark, role, is_of_page, is_exported, metrics })
+        Ok(KeyedCall { key, at, sent_at, until, mark, role, is_of_page, is_exported, metrics })
     }
 }
 bincode::impl_borrow_decode!(KeyedCall);
@@ -373,21 +436,23 @@ impl InteractionHistory {
 
     /// Returns the keys for an export of the profile. O(keys · log).
     pub fn export_keys(&self) -> ExportKeys {
-        let mut by_record = BTreeMap::<_, VecDeque<Identity>>::new();
-        let lines = self.receipts.keyed_lines().filter(|(_, line)| !line.is_outranked);
-        let lines = lines.map(|(at, line)| (at, line.mark, line.identity));
+        let mut by_record = BTreeMap::<_, VecDeque<UnusedKey>>::new();
+        let mut add = |at, mark, key| by_record.entry((period_of(at).from, mark)).or_default().push_back(key);
 
-        // A line whose receipt was reduced for lack of room has the key of a call too, but its id names one record for good.
-        let line_id = |call: &KeyedCall| {
+        for call in self.call_keys.0.iter() {
+            // A line whose receipt was reduced for lack of room has the key of a call too, but its id names one record for good.
             let mut identities = self.receipts.old_lines(call.key).map(|(_, old)| old.identity);
-            identities.find(|identity| call.is_exported && !identity.is_of_call)
-        };
-        let calls = self.call_keys.0.iter().map(|call| (call.at, call.mark, line_id(&call).unwrap_or(call.identity())));
-
-        for (at, mark, identity) in calls.chain(lines) {
-            by_record.entry((period_of(at).from, mark)).or_default().push_back(identity);
+            let line_id = identities.find(|identity| call.is_exported && !identity.is_of_call);
+            let identity = line_id.unwrap_or(call.identity());
+            add(call.at, call.mark, UnusedKey { identity, role: call.role, sent_at: call.sent_at });
         }
-        ExportKeys { by_record, expired: Vec::from_iter(self.expired_periods().map(|keyed| keyed.period)) }
+        for (at, line) in self.receipts.keyed_lines().filter(|(_, line)| !line.is_outranked) {
+            add(at, line.mark, UnusedKey { identity: line.identity, role: line.role, sent_at: None });
+        }
+
+        let old_lines = self.receipts.indexed().filter_map(|(_, receipt)| receipt.old_line);
+        let old_ids = BTreeSet::from_iter(old_lines.filter_map(|old| SummarizedId::of(old.identity, old.role)));
+        ExportKeys { by_record, expired: Vec::from_iter(self.expired_periods().map(|keyed| keyed.period)), old_ids }
     }
 }
 
@@ -395,15 +460,29 @@ impl InteractionHistory {
 #[derive(Debug, Default)]
 pub struct ExportKeys {
     /// The keys, by the start of their step and the mark of their record.
-    by_record: BTreeMap<(Timestamp, Mark), VecDeque<Identity>>,
+    by_record: BTreeMap<(Timestamp, Mark), VecDeque<UnusedKey>>,
     /// The periods of the keys that have aged.
     expired: Vec<IdPeriod>,
+    /// The ids of the lines that can no longer be withdrawn, apart from those that the export has given to a line.
+    old_ids: BTreeSet<SummarizedId>,
+}
+
+/// The key of one call or line. See [`KeyedCall`] for the fields.
+#[derive(Clone, Copy, Debug)]
+struct UnusedKey {
+    identity: Identity,
+    role: OrderRole,
+    sent_at: Option<Timestamp>,
 }
 
 impl ExportKeys {
     /// Removes and returns the key of the record with this time and mark; `None` if the record came without an id.
     pub fn take(&mut self, at: Timestamp, mark: Mark) -> Option<Identity> {
-        self.by_record.get_mut(&(period_of(at).from, mark))?.pop_front()
+        let key = self.by_record.get_mut(&(period_of(at).from, mark))?.pop_front()?;
+        if let Some(id) = SummarizedId::of(key.identity, key.role) {
+            self.old_ids.remove(&id);
+        }
+        Some(key.identity)
     }
 
     /// Like [`ExportKeys::take`], for a `fact` of `order`. A conversion that has waited can have its key at the time of another fact.
@@ -413,14 +492,28 @@ impl ExportKeys {
         std::iter::once(fact).chain(others).find_map(|known| self.take(known.at, mark))
     }
 
+    /// Returns the keys whose records have aged, each with the start of its step. The profile has all records from `since` on.
+    fn aged(&self, since: Timestamp) -> impl Iterator<Item = (Timestamp, UnusedKey)> {
+        let steps = self.by_record.iter().take_while(move |((start, _), _)| *start < since);
+        steps.flat_map(|((start, _), keys)| keys.iter().map(|key| (*start, *key)))
+    }
+
     /// Returns the period of the records with a key that only summaries count. The profile has all records from `since` on.
     pub fn expired(&self, since: Timestamp) -> Option<IdPeriod> {
-        let unused = self.by_record.iter().filter(|((start, _), keys)| *start < since && !keys.is_empty());
-        let steps = unused.map(|((start, _), keys)| IdPeriod {
-            span: Span { from: *start, until: start.plus_ms(STEP_MS).min(since) },
-            has_only_calls: keys.iter().all(|identity| identity.is_of_call),
+        let aged = self.aged(since).map(|(start, key)| IdPeriod {
+            span: Span {
+                from: key.sent_at.map_or(start, |at| at.min(start)),
+                until: start.plus_ms(STEP_MS).min(since),
+            },
+            has_only_calls: key.identity.is_of_call,
         });
-        steps.chain(self.expired.iter().copied()).reduce(IdPeriod::with)
+        aged.chain(self.expired.iter().copied()).reduce(IdPeriod::with)
+    }
+
+    /// Returns the ids of the imported lines among those records, sorted.
+    pub fn summarized_ids(&self, since: Timestamp) -> BTreeSet<SummarizedId> {
+        let aged = self.aged(since).filter_map(|(_, key)| SummarizedId::of(key.identity, key.role));
+        aged.chain(self.old_ids.iter().copied()).collect()
     }
 }
 

@@ -35,7 +35,7 @@ use crate::handlers::warnings;
 use crate::limits::{MERGES_AT_ONCE, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
 use crate::wire::field::{Customer, Name};
-use crate::wire::history::record_keys::{exported_identity, own_identity, summarized_period};
+use crate::wire::history::record_keys::{exported_identity, own_identity, summarized_ids, summarized_period};
 use crate::wire::history::summary::resolve;
 use crate::wire::history::{CapPeriodLine, PastLine, expired_orders, parse_position};
 use crate::wire::lines::{self, BadLines, Line};
@@ -399,6 +399,7 @@ impl<'a> Planner<'a> {
         let implied_until = line.implied_until.as_ref().and_then(|time| parse_time(&time.0));
         let summarized = line.expired_orders.as_deref().and_then(expired_orders::read);
         let summarized_period = summarized_period(&line, faults);
+        let summarized_ids = summarized_ids(&line, faults);
         let hashed = exported_identity(&line, faults);
         let is_exported_summary = line.summary.is_some() && line.exported_by.is_some();
         if is_exported_summary && !line.deleted {
@@ -539,6 +540,7 @@ impl<'a> Planner<'a> {
             record.summarize(catalog, summary, &self.now);
             record.summarized = summarized.unwrap_or_default();
             record.summarized_period = summarized_period;
+            record.summarized_ids = summarized_ids;
         }
         record.identity = identity;
         record.is_distinct = line.distinct;

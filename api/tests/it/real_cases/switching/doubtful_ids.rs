@@ -229,6 +229,69 @@ async fn a_call_without_a_time_is_refused_if_it_has_the_id_of_an_expired_line() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_ids_of_expired_lines_move_with_their_summaries() {
+    for has_receipts in [true, false] {
+        let shops = [open().await, open().await, open().await, open().await];
+        let [old, new, third, called] = &shops;
+        let purchase = with(PURCHASE.line("ann", "2020-05-01"), json!({"orderId": (!has_receipts).then_some("7")}));
+        old.import(json!({"history": [VIEW.line("ann", "2020-05-01"), purchase]})).await;
+        if !has_receipts {
+            age(&shops[..1]).await;
+            pass(&shops[1..], (HISTORY_DAYS + HISTORY_DAYS / 4) * DAY);
+        }
+
+        let history = export_as(old, "old", "ann").await;
+        new.import(history.clone()).await;
+        new.import(history.clone()).await;
+        third.import(export_as(new, "new", "ann").await).await;
+        for shop in [new, third] {
+            // A purchase stays a record for as long as it has its receipt, so it can give way to its call.
+            assert_eq!(send_undated(shop).await, [false, has_receipts]);
+            assert_eq!(counts(shop).await, counts(old).await);
+        }
+
+        VIEW.send(called, "ann").await;
+        assert!(called.refused("POST", "import", history).await.contains("distinct"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_summarized_id_is_free_once_a_later_export_lacks_it() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
+    let lines = ["removed", "kept"].map(|id| with(VIEW.line("ann", "2020-05-01"), json!({"id": id})));
+    old.import(json!({"history": lines})).await;
+    new.import(export_as(old, "old", "ann").await).await;
+
+    pass(&shops, DAY);
+    old.import(json!({"history": [with(lines[0].clone(), json!({"deleted": true}))]})).await;
+    new.import(export_as(old, "old", "ann").await).await;
+
+    let view = |key| with(VIEW.fields("ann"), json!({"idempotencyKey": key}));
+    new.post("respond", view("removed")).await;
+    new.refused("POST", "respond", view("kept")).await;
+    assert_eq!(counts(new).await, [2, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_outcome_expires_with_its_timestamp() {
+    let shops = [open().await, open().await];
+    let [old, new] = &shops;
+    let time = now(old);
+    pass(&shops, 10 * DAY);
+    let call = with(VIEW.fields("ann"), json!({"idempotencyKey": "m2", "timestamp": time}));
+    old.post("respond", call.clone()).await;
+
+    pass(&shops, (HISTORY_DAYS + HISTORY_DAYS / 4) * DAY);
+    old.report("respond", VIEW.fields("ann")).await;
+    new.import(export_as(old, "old", "ann").await).await;
+    assert!(!attempt(new, "respond", call, 400).await);
+    for shop in &shops {
+        assert!(!attempt(shop, "import", json!({"history": [VIEW.line("ann", &time)]}), 400).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_key_of_an_expired_exported_call_is_free_again_after_a_day() {
     let [old, new] = [open().await, open().await];
     VIEW.send(&old, "ann").await;
@@ -447,6 +510,16 @@ async fn a_page_lowers_no_line_through_an_export() {
         new.import(json!({"history": files[0]})).await;
         assert!(new.refused("POST", "import", json!({"history": files[1]})).await.contains("page"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_never_stands_for_a_server_in_a_profile_without_the_details_of_its_lines() {
+    let [old, new] = [open().await, open().await];
+    old.import(json!({"history": [with(PURCHASE.line("ann", &now(&old)), json!({"fromPage": true}))]})).await;
+    move_into_a_small_quota(&old, &new).await;
+
+    let call = with(PURCHASE.fields("ann"), json!({"idempotencyKey": "m1"}));
+    assert!(new.refused("POST", "events", call).await.contains("another key"));
 }
 
 #[tokio::test(start_paused = true)]

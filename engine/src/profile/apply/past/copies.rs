@@ -11,6 +11,7 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::merging::Unmergeable;
 use crate::profile::apply::past::Stale;
 use crate::profile::command::past::{PastEntry, PastRecord};
+use crate::profile::command::trust::Trust;
 use crate::profile::ledger::expired_keys::{KeyedPeriod, Route};
 use crate::profile::ledger::facts::{Claim, Fact, Message, Order};
 use crate::profile::ledger::readings::Export;
@@ -120,6 +121,14 @@ impl RecordCopy {
         let (lower, higher) = if self.rank() < other.rank() { (self, other) } else { (other, self) };
         let are_distinct = (self.is_distinct || other.is_distinct) && lower.check_gives_way(higher).is_err();
         !(are_apart || is_reused || are_of_orders || are_distinct) && self.role.needs_key_to_match(other.role)
+    }
+
+    /// Returns the tenant whose export has brought this copy.
+    fn exporter(&self) -> Option<u16> {
+        match self.sender {
+            Sender::Export(export) => Some(export.exporter),
+            Sender::File | Sender::Call => None,
+        }
     }
 
     /// Returns true if this live call stands for the same record as an exported `line` with its key, whose receipt was dropped.
@@ -352,10 +361,14 @@ impl InteractionHistory {
         calls.with_key(key).map(RecordCopy::of_call).chain(lines).collect()
     }
 
-    /// Returns true if another line that can no longer be withdrawn stands for the same record as `copy`. O(log receipts).
+    /// Returns the lines with this key that can no longer be withdrawn. O(log receipts).
+    fn old_copies(&self, key: RecordKey) -> impl Iterator<Item = RecordCopy> {
+        self.receipts.old_lines(key).map(RecordCopy::of_old_line)
+    }
+
+    /// Returns true if another line that can no longer be withdrawn stands for the same record as `copy`.
     fn has_old_copy_of(&self, copy: &RecordCopy) -> bool {
-        let mut lines = self.receipts.old_lines(copy.identity.key).map(RecordCopy::of_old_line);
-        lines.any(|line| line.digest != copy.digest && line.is_same_record(copy))
+        self.old_copies(copy.identity.key).any(|line| line.digest != copy.digest && line.is_same_record(copy))
     }
 
     /// Returns the keys of the exported lines whose receipts were dropped for lack of room. O(1) if there are none.
@@ -365,7 +378,12 @@ impl InteractionHistory {
     }
 
     /// Returns true if `other` has a copy of a line that this profile can no longer withdraw. O(keys · log).
-    pub(in crate::profile::apply) fn has_old_copy_in(&self, other: &InteractionHistory) -> bool {
+    /// `has_merged` says whether an exporter has merged the two profiles. Its later export then replaces the earlier ones.
+    pub(in crate::profile::apply) fn has_old_copy_in(
+        &self,
+        other: &InteractionHistory,
+        has_merged: impl Fn(u16) -> bool,
+    ) -> bool {
         if self.receipts.is_empty() {
             return false;
         }
@@ -378,8 +396,12 @@ impl InteractionHistory {
             let mut copies = other.copies_of(key, &calls);
             copies.retain(|copy| copy.sender == Sender::Call || !has_forgotten);
 
-            copies.extend(other.receipts.old_lines(key).map(RecordCopy::of_old_line));
-            copies.iter().any(|copy| self.has_old_copy_of(copy))
+            copies.extend(other.old_copies(key));
+            self.old_copies(key).any(|old| {
+                let is_replaced =
+                    |copy: &RecordCopy| old.exporter() == copy.exporter() && old.exporter().is_some_and(&has_merged);
+                copies.iter().any(|copy| old.is_same_record(copy) && !is_replaced(copy))
+            })
         };
         let has_live_call = |line: KeyedCall| {
             let mut live = calls.with_key(line.key).filter(|call| !call.is_exported);
@@ -486,6 +508,39 @@ impl InteractionHistory {
         Ok(())
     }
 
+    /// Keeps the ids in an exported `summary` as those of old lines. Returns true if one of them is new. O(ids · log).
+    ///
+    /// # Errors
+    /// The profile has one of those records from another route, and the sender has not said that the summary is distinct.
+    pub(super) fn add_summarized_ids(&mut self, summary: &PastRecord, calls: &CallsByKey) -> Result<bool, Refusal> {
+        let Some(export) = summary.export.filter(|_| !summary.is_deleted) else { return Ok(false) };
+        if summary.summarized_ids.is_empty() || self.receipts.readings().replace(export, export.at) {
+            return Ok(false);
+        }
+
+        let mut has_new = false;
+        for (digest, line) in summary.summarized_ids.iter().map(|id| id.old_line(export)) {
+            let key = line.identity.key;
+            if self.receipts.old_lines(key).any(|(_, known)| known == line) {
+                continue;
+            }
+
+            // The export replaces the earlier ones of its tenant. A forgotten line has an old receipt if it has an id.
+            let own = RecordCopy::of_old_line((digest, line));
+            let live = calls.with_key(key).filter(|call| !call.is_exported).map(RecordCopy::of_call);
+            let copies = live.chain(self.copies_of(key, &CallsByKey::default())).chain(self.old_copies(key));
+            let counts = |copy: &RecordCopy| !copy.is_outranked && copy.exporter() != own.exporter();
+            if copies.filter(counts).any(|copy| copy.is_same_record(&own)) && !summary.is_distinct {
+                return Err(Refusal::KeyInSummary);
+            }
+
+            self.receipts
+                .insert(digest, &Receipt { content: None, settled: Vec::new(), effects: None, old_line: Some(line) });
+            has_new = true;
+        }
+        Ok(has_new)
+    }
+
     /// Keeps the keys of an export's lines as those of calls, before their receipts are dropped for lack of room.
     pub(super) fn keep_keys_of(&mut self, export: Export) {
         let is_meant = |receipt: &Receipt| {
@@ -544,9 +599,15 @@ impl Profile {
     }
 
     /// Returns true if a call without an order repeats an exported line that no receipt can withdraw any more.
-    /// O(1) unless the profile has dropped the receipts of an export.
-    pub(in crate::profile::apply) fn has_forgotten_line(&self, key: Option<RecordKey>, at: Timestamp) -> bool {
-        let mut lines = self.interactions.iter().flat_map(|history| history.forgotten_lines());
+    /// A page's line never stands for a server's call. O(1) unless the profile has dropped the receipts of an export.
+    pub(in crate::profile::apply) fn has_forgotten_line(
+        &self,
+        key: Option<RecordKey>,
+        at: Timestamp,
+        trust: Trust,
+    ) -> bool {
+        let lines = self.interactions.iter().flat_map(|history| history.forgotten_lines());
+        let mut lines = lines.filter(|line| !line.is_of_page || trust != Trust::Key);
         lines.any(|call| Some(call.key) == key && at.since_ms(call.at).abs() <= SAME_CALL_MS)
     }
 }

@@ -49,7 +49,7 @@ impl<L: StateReader> Draft<'_, L> {
         let mut records = 0;
         let mut summaries = Vec::new();
         let mut periods = Vec::new();
-        let has_keys = past.records.iter().any(|record| record.identity.is_some());
+        let has_keys = past.records.iter().any(|record| record.identity.is_some() || !record.summarized_ids.is_empty());
         let calls = profile.interactions.as_deref().filter(|_| has_keys).map(CallsByKey::of).unwrap_or_default();
         for record in &past.records {
             let twin = profile
@@ -62,6 +62,8 @@ impl<L: StateReader> Draft<'_, L> {
                 summaries.extend(record.export.filter(|_| !record.is_deleted && !record.summarized.is_empty()));
                 periods.extend(record.period_of_summary().map(|period| (period, record.is_distinct)));
             }
+            stale.has_changed_receipt |=
+                profile.interactions.get_or_insert_default().add_summarized_ids(record, &calls)?;
         }
 
         profile.interactions.get_or_insert_default().check_summaries(past, &summaries)?;
@@ -284,7 +286,10 @@ impl<L: StateReader> Draft<'_, L> {
         profile.receipts_mut().retain(|digest, receipt| {
             let goes = receipt.effects.as_ref().is_some_and(is_replaced);
             replaced.extend(goes.then(|| (digest, receipt.clone())));
-            !goes
+
+            // The later summaries have brought their own ids.
+            let has_stale_id = receipt.summary_of_id().is_some_and(|own| readings.replace(own, own.at));
+            !goes && !has_stale_id
         });
 
         // The searches for the stored records begin with the oldest.
